@@ -1,4 +1,6 @@
-/* What a request must pass before anything of it runs: known, well formed, then the steps of the parts (enum admit_stage). */
+/* Admission of a request, on its connection's worker. The command must be known and well formed,
+ * and then pass the modules' steps (enum admit_stage). A plain request skips all steps after a
+ * few tests. */
 #include "node/dispatch/admit.h"
 
 #include "node/commands.h"
@@ -55,15 +57,15 @@ static void reply_arity(struct conn *c, const struct cmd_spec *spec)
     dispatch__refusal_end(c, &reply, start);
 }
 
-/* DEBUG is the only protected command so far: its directive decides for all rows of that flag. */
+/* DEBUG is the only command with CMD_PROTECTED, so enable-debug-command decides for that flag. */
 static bool may_debug(const struct conn *c)
 {
     if (config.enable_debug_command == DEBUG_LOCAL) return conn_is_local(c);
     return config.enable_debug_command == DEBUG_YES;
 }
 
-/* A page in somebody's browser can be made to send HTTP here (cross-protocol scripting): such a connection
- * ends before anything hidden in its body is run, without a word, as in Redis. */
+/* A web page can make a browser send HTTP to this port (cross-protocol scripting). As in Redis,
+ * such a connection is closed without a reply, before any command hidden in the body can run. */
 static void refuse_browser(struct conn *c)
 {
     log_warning("net",
@@ -89,7 +91,7 @@ void dispatch_refuse(struct conn *c, const struct request *rq, const char *error
         dispatch__reply_error(c, error);
 }
 
-/* ---- the steps of the parts */
+/* ---- the modules' steps */
 
 const char *admit_call(const struct request *rq, bool wrote)
 {
@@ -114,7 +116,7 @@ bool admit_locally(struct conn *c, struct request *rq)
     return likely(!(c->flags & CONN_INSPECTED)) || admit_inspect(c, rq);
 }
 
-/* Well formed, from a user who may do everything, on a primary outside a cluster. */
+/* True for a well-formed request from an unrestricted user, on a primary outside a cluster. */
 HOT_INLINE bool is_plain(const struct worker *w, const struct conn *c, const struct request *rq)
 {
     return rq->spec != NULL && w->map == NULL && spec_fits_arity(rq->spec, rq->argc) &&
@@ -127,7 +129,8 @@ bool admit__is_free(const struct worker *w, const struct conn *c, const struct r
     return is_plain(w, c, rq) && (c->flags & (CONN_OFFLOADS | CONN_LOADED)) != CONN_OFFLOADS;
 }
 
-/* Another node has checked the arity, and may then have appended the prefix of a workspace. */
+/* True if another node has checked the arity and then appended a workspace's prefix as an extra
+ * argument. */
 static bool was_rewritten(const struct conn *c, const struct request *rq)
 {
     return (c->session.access & ACCESS_SCOPED) && (c->flags & CONN_PEER) &&
@@ -142,8 +145,8 @@ __attribute__((noinline)) static bool check_all(struct worker *w, struct conn *c
         return false;
     }
     const struct cmd_spec *spec = rq->spec;
-    /* Before the subcommand's arity, as in Redis, where DEBUG alone is looked at; bare "DEBUG" is wrong
-     * for everyone. */
+    /* As in Redis, the protection is checked before the subcommand's arity. A bare "DEBUG" gets
+     * the arity error from any client. */
     if (unlikely(spec->flags & (CMD_PROTECTED | CMD_NEEDS_ID)) && rq->argc > 1) {
         if (spec->flags & CMD_NEEDS_ID) {
             if (!admit_passes(ADMIT_ADD_ID, c, rq)) return false;

@@ -1,32 +1,34 @@
-/* Answers to requests of other shards: sent by the shard that ran them, taken by the worker whose
- * connection asked. An answer finds its connection by (index, id): either may be gone, then it is
- * dropped.
+/* Answers between workers. The shard that ran a request sends the answer, and the connection's
+ * worker receives it. An answer finds its connection by index and id, and is dropped if that has
+ * closed.
  *
- * A bound. Nobody knows how large an answer will be before it is made, so requests go out freely, and the
- * shard that answers counts (in a flow) the bytes that are on their way to a connection: those of its
- * answers less those the connection had taken when it sent the request at hand. Over AHEAD_BYTES the shard
- * runs no further request of that connection but gives them back, until one of a new round comes. The
- * connection keeps them at their places in the order of replies, parses nothing more, and when it has no
- * request under way and memory takes their answers it opens a new round and sends, from the first on, as many
- * as should fit. So requests of one connection stay in order on each shard, what is under way between shards is
- * bounded whether its client reads or not, and a connection with small answers pays two numbers per message.
+ * Flow control. An answer's size is unknown in advance, so requests go out freely. The answering
+ * shard counts the bytes in flight to each connection (struct flow): its large answers, minus
+ * those that the connection had received when it sent the current request. Above AHEAD_BYTES the
+ * shard sends that connection's requests back unrun, until one of a new round arrives.
  *
- * A shard whose log falls behind within a batch gives writes back in the same way. */
+ * The connection stores returned requests in their reply placeholders and stops parsing. When
+ * nothing is in flight and there is memory for the answers, it starts a new round and resends,
+ * oldest first, as many as should fit. So a connection's requests stay in order on each shard,
+ * and the data between shards is bounded even if the client does not read. With small answers
+ * this costs two numbers per message.
+ *
+ * A shard whose WAL falls behind within a batch sends writes back in the same way. */
 #include "node/config/config.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/multishard_priv.h"
 #include "node/push.h"
 
-/* Answers up to this size are bounded by the credit of the mailbox. */
+/* Smaller answers are not counted, because the mailbox's credit already bounds them. */
 #define COUNTED_BYTES_MIN 4096u
 #define AHEAD_BYTES (2u << 20)
 
-struct flow { /* of one connection of a peer */
+struct flow { /* Flow control for one connection of another worker. */
     uint64_t conn_id;
-    uint64_t sent;  /* bytes of counted answers */
-    uint32_t round; /* given back */
+    uint64_t sent;  /* Bytes of large answers sent to it. */
+    uint32_t round; /* The round whose requests are being sent back. */
     bool over;
-    bool gives_back; /* requests of `round` */
+    bool gives_back; /* Requests of `round` are being sent back. */
 };
 
 /* ---- on the shard that ran the request */
@@ -38,7 +40,7 @@ void answer__push(struct worker *w, uint32_t to, const struct msg_answer *a, str
     struct mailbox *box = w->peers[to].answers_out;
     size_t bytes = sizeof *a + (a->block == NULL ? wire.len : 0);
     struct msg_answer *m = mailbox_reserve(box, bytes);
-    assert(m != NULL); /* credit: an answer's room was there when the request was sent */
+    assert(m != NULL); /* The request's credit guarantees space for its answer. */
     *m = *a;
     if (a->block == NULL && wire.len > 0) memcpy(m + 1, wire.data, wire.len);
     mailbox_push(box, bytes);
@@ -59,7 +61,7 @@ static struct flow *flow_of(struct peer *p, const struct queued *q)
     struct flow *f = &p->flows[q->conn_index];
     if (f->conn_id == q->conn_id) return f;
     assert(p->over >= f->over);
-    p->over -= f->over; /* that connection is gone */
+    p->over -= f->over; /* The index now belongs to a new connection. */
     *f = (struct flow){.conn_id = q->conn_id};
     return f;
 }
@@ -67,7 +69,7 @@ static struct flow *flow_of(struct peer *p, const struct queued *q)
 static void count_answer(struct peer *p, const struct queued *q, size_t len)
 {
     struct flow *f = flow_of(p, q);
-    if (f->sent < q->taken) f->sent = q->taken; /* the connection has come from another worker */
+    if (f->sent < q->taken) f->sent = q->taken; /* The connection has moved from another worker. */
     f->sent += len;
     if (f->over || f->sent - q->taken <= AHEAD_BYTES) return;
     f->over = true;
@@ -164,7 +166,7 @@ static void gate_answer(struct worker *w, uint32_t to, const struct msg_answer *
     w->held_tail = &h->next;
 }
 
-/* What the command made or saw may not be told yet. */
+/* True if the last command read or wrote data that is not yet safe in the WAL. */
 static bool must_hold(const struct worker *w)
 {
     return unlikely(w->shard.waits) && w->shard.gate_lsn > shard_released(&w->shard);
@@ -179,7 +181,7 @@ bool answer__hold_served(struct worker *w, uint32_t to, struct blocked *b)
     return true;
 }
 
-/* Made in this pass: what made them is not past its end. */
+/* The pushes were made in this loop iteration, so the WAL's current end covers their causes. */
 bool dispatch_hold_pushes(struct worker *w, struct push *list)
 {
     assert_slow(worker_is_held(w));
@@ -210,8 +212,9 @@ static bool fits_ring(const struct worker *w, uint32_t to, const struct msg_answ
            mailbox_has_spare(w->peers[to].answers_out, sizeof *a + a->len);
 }
 
-/* Under `always` the answer waits for the disk, but what the connection asked next waits for the order alone. Where there is
- * no room for this message it waits for the answer. */
+/* Tells the connection that its request has run. Under `appendfsync always` the answer waits for
+ * the disk, but the connection's next request only has to wait for the run. If the ring has no
+ * spare space for this message, it waits for the answer instead. */
 static void tell_ran(struct worker *w, const struct queued *q)
 {
     struct msg_answer a = {
@@ -267,7 +270,8 @@ void worker_answer_gated(struct worker *w, struct everywhere *e, uint64_t lsn)
         worker_answer(w, e);
 }
 
-/* The list must be whole before the answer leaves: a search that is repeated then may add another one. */
+/* Unlinks a held answer before it is sent. Sending it may repeat a search, which appends to this
+ * list. */
 static struct held_answer take_held(struct worker *w, struct held_answer **link)
 {
     struct held_answer h = **link;
@@ -329,7 +333,7 @@ void dispatch_fail_gated(struct worker *w)
     }
 }
 
-/* ---- on the worker that asked */
+/* ---- on the connection's worker */
 
 void dispatch_drop_returned(struct returned *list)
 {
@@ -346,7 +350,7 @@ static void send_returned(struct worker *w, struct conn *c, struct returned *r)
     assert(c->returned_count > 0 && w->returned >= c->returned_count);
     struct peer *p = &w->peers[r->shard];
     struct msg_request *m = mailbox_reserve(p->requests_out, sizeof *m + r->inline_bytes);
-    assert(m != NULL); /* the caller looked */
+    assert(m != NULL); /* The caller has checked for space. */
     memcpy(m, &r->m, sizeof *m + r->inline_bytes);
     m->round = c->round;
     m->taken = c->far_bytes != NULL ? c->far_bytes[r->shard] : 0;
@@ -361,8 +365,8 @@ static void send_returned(struct worker *w, struct conn *c, struct returned *r)
     w->returned--;
 }
 
-/* The places of c from the first on; as many requests as answers like the last one fit, and twice as many in
- * each round that has none so large. */
+/* Resends returned requests, oldest first. It sends as many as fit if their answers are the size
+ * of the last large one. That number doubles in each round without a large answer. */
 static void send_round(struct worker *w, struct conn *c)
 {
     assert(worker_is_held(w) && c->due == 0 && c->returned_count > 0);
@@ -411,14 +415,14 @@ static void keep_returned(struct conn *c, struct pend *p, struct returned *r)
     c->flags |= CONN_WAIT_OUTPUT;
 }
 
-/* True: the block is kept. */
+/* Delivers an answer to its connection. Returns true if a->block was taken over. */
 static bool answer_conn(struct worker *w, uint32_t from, const struct msg_answer *a,
                         struct bytes wire)
 {
     struct conn *c = dispatch__conn(w, a->conn_index, a->conn_id);
     if (c == NULL) return false;
     struct pend *p = conn_pend_at(c, a->pend);
-    assert(p != NULL); /* places of a live connection wait for their answers */
+    assert(p != NULL); /* An open connection keeps a placeholder until it is answered. */
     bool kept = a->kind == ANSWER_RETURNED;
     assert_slow(c->due > 0);
     c->due--;
@@ -433,7 +437,8 @@ static bool answer_conn(struct worker *w, uint32_t from, const struct msg_answer
         multi__join(c, a->pend, wire);
     else
         conn_answer(c, a->pend, wire);
-    if (c->due == 0 && c->out.len > 0) conn__dirty(c); /* it waited for this answer (conn_flush) */
+    /* conn_flush() delayed the output for this answer. */
+    if (c->due == 0 && c->out.len > 0) conn__dirty(c);
     if (unlikely(c->returned_count > 0)) dispatch_resend(c);
     return kept;
 }
@@ -485,5 +490,6 @@ void dispatch_take_answers(struct worker *w)
         if (unlikely(w->txn.gathered != NULL)) gather__settle(w);
         if (any) mailbox_release(p->answers_in);
     }
-    if (unlikely(w->txn.gathered != NULL)) gather__settle(w); /* parts that were read in place */
+    /* Continue the reads that an earlier iteration left unfinished. */
+    if (unlikely(w->txn.gathered != NULL)) gather__settle(w);
 }

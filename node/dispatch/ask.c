@@ -1,4 +1,5 @@
-/* A question of an engine to all shards: each worker answers its part in slices between passes. */
+/* Sends an engine's query, such as a search, to all shards. Each worker computes its part in
+ * slices between loop iterations, and the connection's worker joins the parts. */
 #include "node/dispatch/ask.h"
 
 #include "node/dispatch/dispatch.h"
@@ -11,27 +12,28 @@
 struct question {
     const struct engine *engine;
     struct buf text;
-    bool *foreign; /* NULL, or the slots to leave out */
+    bool *foreign; /* NULL, or the slots to leave out. */
     engine_join *join;
     void *arg;
-    struct question *next, **link; /* of the worker that asked */
-    const struct conn *conn;       /* NULL: closed */
-    uint64_t commits;              /* when it was asked */
+    struct question *next, **link; /* Links the queries of the worker that asked. */
+    const struct conn *conn;       /* NULL once the connection has closed. */
+    uint64_t commits;              /* The commit counter when the query started. */
     bool saw_eof, repeated;
     _Atomic bool overtaken, too_large;
-    struct running_query running; /* `killed` is also set when the client has gone */
+    struct running_query running; /* `killed` is also set when the client has gone. */
     struct asked_part {
         struct question *question;
         struct everywhere *ask;
         /* The next slice runs inside the command's own call, which is timed already. */
         bool in_call;
-        struct work_memory memory; /* of its answer */
-    } part[];                      /* by shard */
+        struct work_memory memory; /* Accounts for the memory of this shard's answer. */
+    } part[];                      /* One per shard. */
 };
 
 struct questions {
-    struct question *first;         /* under way */
-    const struct question *joining; /* The question that its join asks belongs to the same query. */
+    struct question *first; /* The queries in flight. */
+    /* The query whose join is running. A query that this join starts continues it in QUERY LIST. */
+    const struct question *joining;
 };
 
 static _Atomic uint64_t commits, repeating, releases;
@@ -67,7 +69,8 @@ static void cancel_closed(struct conn *c)
     }
 }
 
-/* A client that has closed its socket looks like one that only sends no more and still reads. That one gets a second. */
+/* Kills a query about a second after its client's EOF. A closed socket looks the same as a
+ * half-closed one whose client still reads, so it is not killed at once. */
 static void cancel_after_eof(struct worker *w, int64_t now_ms)
 {
     const struct questions *all = part_state(w, questions);
@@ -133,7 +136,8 @@ static bool must_repeat(const struct question *q, const struct call *c)
            strcmp(q->engine->name, "search") == 0;
 }
 
-/* An engine's part that begins with '-' is an error. */
+/* Runs the engine's join. If the answers exceeded the memory budget, every part is replaced by
+ * an error. */
 static void run_join(struct question *q, struct call *c, const struct bytes *parts, uint32_t count)
 {
     struct questions *all = part_state(worker_self(), questions);

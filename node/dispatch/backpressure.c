@@ -1,17 +1,18 @@
-/* Is there room for a message to another shard, and who waits for some. Connections that find none stop being parsed, keep
- * their order among each other, and go on when there is: a full mailbox pushes back, and never refuses. The disk is waited for in
- * the same way. */
+/* Backpressure, on the connection's worker. A connection that finds a mailbox full or the WAL
+ * lagging is no longer parsed. Such connections queue in order and resume when there is space,
+ * so a request is delayed but never refused. */
 #include "node/dispatch/backpressure.h"
 
 #include "node/dispatch/multishard_priv.h"
 
 #define CREDIT_MAX (MAILBOX_BYTES / 2 / (sizeof(struct msg_answer) + ANSWER_INLINE_MAX))
-/* Of it, for parts of transactions: they wait for others, and commands that need not shall find room. */
+/* The share of the credit for transactions' parts. They may wait for locks, so some is left for
+ * commands that need not. */
 #define CREDIT_TXNS_MAX (CREDIT_MAX / 4 * 3)
-/* Of such blocks on their way to one shard, and one more of any size. */
+/* Limit on the bytes of large requests in flight to one shard. The last one may exceed it. */
 #define REQUEST_BLOCKS_MAX (8u << 20)
 
-/* ---- is there some? */
+/* ---- checking for space */
 
 static bool peer_takes(const struct peer *p, uint32_t outstanding_max)
 {
@@ -26,7 +27,8 @@ bool backpressure__has(const struct worker *w, uint32_t to)
     return peer_takes(&w->peers[to], CREDIT_MAX);
 }
 
-/* Any of them may be about every worker: worker_everywhere() counts on room for one message to each. */
+/* Any connection command may call worker_everywhere(), which relies on space for one message to
+ * each worker. */
 bool backpressure__has_all(const struct worker *w)
 {
     EACH_SHARD (s, w->in_touch)
@@ -34,7 +36,8 @@ bool backpressure__has_all(const struct worker *w)
     return true;
 }
 
-/* Of those with arguments (NULL: of all) one that takes no part now, or their number. */
+/* Returns the first shard that cannot take a part now, or the shard count if all can. It checks
+ * the shards whose entry in `arguments` is not 0, or all if that is NULL. */
 static uint32_t first_full(const struct worker *w, const uint32_t *arguments)
 {
     uint32_t s = 0;
@@ -50,7 +53,7 @@ bool backpressure__takes_parts(const struct worker *w)
     return first_full(w, NULL) == w->shard.count;
 }
 
-/* ---- waiting for it */
+/* ---- waiting for space */
 
 void backpressure__wait(struct worker *w, struct conn *c, uint32_t wanted)
 {
@@ -59,7 +62,7 @@ void backpressure__wait(struct worker *w, struct conn *c, uint32_t wanted)
     if (c->flags & CONN_WAIT_ROOM) return;
     c->flags |= CONN_WAIT_ROOM;
     c->room_for = (uint8_t)wanted;
-    /* Who got something in this pass goes behind all who got nothing. */
+    /* A connection that made progress in this iteration queues behind those that made none. */
     struct conn **link = c->consumed > 0 ? w->room_tail : w->room_front;
     c->room_next = *link;
     *link = c;
@@ -115,9 +118,9 @@ void dispatch_leave_room(struct worker *w, struct conn *c)
     if (w->room_front == &c->room_next) w->room_front = link;
 }
 
-/* ---- when there is */
+/* ---- resuming */
 
-/* Of the shards in the mask. */
+/* Returns those shards of the mask whose mailboxes have space. */
 static uint64_t have_room(const struct worker *w, uint64_t mask, size_t outstanding_max)
 {
     assert(!(mask >> w->index & 1));
@@ -129,7 +132,7 @@ static uint64_t have_room(const struct worker *w, uint64_t mask, size_t outstand
     return have;
 }
 
-/* What is waited for and is there now. */
+/* The space that connections wait for and that is available now. */
 struct room {
     uint64_t shards, txns;
     bool log;
@@ -153,8 +156,8 @@ bool backpressure__came(const struct worker *w)
     return is_any(&r);
 }
 
-/* Takes what c waits for. As many go on as there are places: of 1,000 that wait each would else be parsed again for
- * each place. */
+/* Claims the space that c waits for, if any is left. Only as many connections resume as there is
+ * space for. Otherwise 1,000 waiting connections would all be parsed again for each free place. */
 static bool takes_room(const struct worker *w, struct room *r, const struct conn *c,
                        uint32_t *promised)
 {
@@ -195,7 +198,8 @@ void dispatch_retry_room(struct worker *w)
         if (unlikely(c->returned_count > 0)) dispatch_resend(c);
     }
     if (list == NULL) return;
-    *w->room_tail = list; /* nothing is left for these; what they wait for is not looked at */
+    /* No space is left, so the remaining connections are requeued without being examined. */
+    *w->room_tail = list;
     w->room_tail = w->room_front = tail;
     w->room_shards |= asked.shards;
     w->room_txns |= asked.txns;

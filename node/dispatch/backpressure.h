@@ -1,31 +1,39 @@
-/* node/dispatch/backpressure.h: room in the mailboxes of other shards and in the log, and the connections that wait for some. */
+/* node/dispatch/backpressure.h: backpressure from full mailboxes and from a lagging WAL. A
+ * connection whose request finds no space ("room") is paused until there is some. This runs on
+ * the connection's worker. */
 #ifndef MOON_NODE_DISPATCH_BACKPRESSURE_H
 #define MOON_NODE_DISPATCH_BACKPRESSURE_H
 
 #include "node/worker.h"
 
-/* Requests above this travel as a block on the heap, the ring carries its address. */
+/* A larger request travels as a heap block, and the ring carries only its address. */
 #define REQUEST_INLINE_MAX (16u << 10)
 
-bool backpressure__has(const struct worker *w, uint32_t to); /* for a request to that shard */
-bool backpressure__has_all(const struct worker *w);          /* for one to each of the others */
-bool backpressure__takes_parts(const struct worker *w); /* for a part of a transaction on each */
+/* True if that shard's mailbox can take a request. */
+bool backpressure__has(const struct worker *w, uint32_t to);
+/* True if the mailbox of every other shard can take a request. */
+bool backpressure__has_all(const struct worker *w);
+/* True if the mailbox of every other shard can take a transaction's part. */
+bool backpressure__takes_parts(const struct worker *w);
 
-/* c has a request that found no room in the mailbox of that shard (or, ROOM_LOG, in the log, or for pushes): it is seen to
- * again when there is some. */
+/* backpressure__wait() pauses c until there is space for its request. `wanted` is the shard
+ * whose mailbox is full, or ROOM_LOG for a backlog in the WAL or of push messages. */
 #define ROOM_LOG SHARDS_MAX
-#define ROOM_TXN 0x80u /* beside the shard: room for a part of a transaction */
+#define ROOM_TXN 0x80u /* Or-ed with a shard: the space is needed for a transaction's part. */
 static_assert(SHARDS_MAX <= 64, "worker.room_shards has a bit for each");
 void backpressure__wait(struct worker *w, struct conn *c, uint32_t wanted);
-/* The same, and the rest of what c has in this batch is not run, nor what runs now. */
+/* Like backpressure__wait(), and also skips c's current and remaining requests in this batch. */
 void backpressure__stall(struct worker *w, struct conn *c, uint32_t wanted);
-/* True: c waits until there is room for a message to each of the others. */
+/* If any other shard's mailbox is full, stalls c and returns true. */
 bool backpressure__must_wait(struct worker *w, struct conn *c);
-/* For parts of a transaction on all shards with arguments (NULL: on all). True: c waits for one that has no room. */
+/* Checks for space for a transaction's part on each shard whose entry in `arguments` is not 0,
+ * or on all shards if that is NULL. If one has none, stalls c and returns true. */
 bool backpressure__must_wait_for_parts(struct worker *w, struct conn *c, const uint32_t *arguments);
-bool backpressure__came(const struct worker *w); /* some that somebody waits for */
+/* True if space has become available that some connection waits for. */
+bool backpressure__came(const struct worker *w);
 
-/* Writers wait for the disk, and for those whom they push to, instead of being refused. */
+/* True if writes must wait, because the WAL or the delivery of push messages lags. They are
+ * delayed, never refused. */
 static inline bool backpressure__behind(const struct worker *w)
 {
     return w->pushes_behind || (w->shard.journal != NULL && journal_behind(w->shard.journal)) ||

@@ -1,10 +1,12 @@
-/* Threads follow the load. Clients live on the first node.active workers. The other workers sleep, and their shards are borrowed
- * (borrow.h), so a light load wakes one thread on any number of shards.
+/* Adapts the number of busy threads to the load. Clients live on the first node.active workers.
+ * The other workers sleep and their shards are borrowed (borrow.h), so a light load wakes only
+ * one thread, however many shards there are.
  *
- * Whichever worker begins a pass when it is time compares the busy time of the active ones with the time that has passed, and doubles
- * or halves their number. Then the connections are dealt again, each when it is next answered, so idle ones cost nothing. A
- * connection that is to move stops receiving. When it is at rest, its worker takes the token of the other one and moves it from
- * table to table: it is in exactly one at any time. */
+ * Periodically, the first worker to begin a loop iteration measures how busy the active workers
+ * are, and may double or halve their number. Connections are then reassigned ("dealt"), each
+ * when it next gets a reply, so idle ones cost nothing. A connection that is to move stops
+ * receiving. Once it is idle, its worker takes the target's run token and moves it, so it is
+ * always in exactly one worker's table. */
 #include "node/config/config.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/hold.h"
@@ -15,12 +17,15 @@
 #define GROW_AFTER_NS (40 * MS)
 #define SHRINK_AFTER_NS (300 * MS)
 #define EVEN_OUT_AFTER_NS (500 * MS)
-/* After threads have mostly waited for each other's shards, their number does not grow for so long. */
+/* After threads have mostly waited for each other's shards, their number does not grow for this
+ * long. */
 #define FUTILE_NS (3000 * MS)
-/* A connection that has not come to rest after this time and as many passes stays. */
+/* A connection stays where it is if it is not idle after this time and this many loop
+ * iterations. */
 #define LEAVE_NS (5 * MS)
 #define LEAVE_PASSES 8u
-/* In percent of a thread's time. One thread is nearly full first, because a second one makes each request dearer. */
+/* Thresholds in percent of a thread's time. The first thread must be nearly full, because a
+ * second one makes each request more expensive. */
 #define FIRST_GROWS_AT 85u
 #define GROWS_AT 70u
 #define SHRINKS_AT 55u
@@ -30,7 +35,7 @@ enum trend { STEADY, GROWS, SHRINKS, FUTILE, UNEVEN };
 static struct {
     _Alignas(64) _Atomic uint64_t due_ns;
     _Atomic uint32_t deal, turn;
-    /* Held by the worker that looks, which owns the rest. */
+    /* A lock. The worker that holds it owns the fields below. */
     atomic_bool looks;
     uint64_t looked_ns, trend_ns, futile_until_ns;
     enum trend trend;
@@ -39,7 +44,8 @@ static struct {
 
 /* ---- how many workers */
 
-/* Each in percent of one thread's time. Waiting for other shards is no work. */
+/* Load of the active workers, in percent of one thread's time. Waiting for other shards does not
+ * count as work. */
 struct usage {
     uint64_t work, waiting, most, least;
     uint32_t busiest;
@@ -52,7 +58,8 @@ static uint64_t percent_since(uint64_t *last_ns, uint64_t now_ns, uint64_t elaps
     return percent;
 }
 
-/* CPU time lacks the waits for a CPU, and the time in passes lacks what the kernel does for sockets: the larger one counts. */
+/* CPU time omits waiting for a CPU, and time in the event loop omits the kernel's socket work.
+ * So the larger of the two counts. */
 static struct usage measure(uint32_t active, uint64_t elapsed_ns)
 {
     assert(elapsed_ns > 0 && atomic_load(&load.looks));
@@ -92,7 +99,8 @@ static enum trend trend_of(const struct usage *u, uint32_t active)
     return u->most >= FIRST_GROWS_AT && u->least < u->most / 3 ? UNEVEN : STEADY;
 }
 
-/* The first connection to be dealt goes to the worker `first`: one busy client stays where it is. */
+/* Starts reassigning connections. The first one goes to worker `first`, so that a single busy
+ * client stays where it is. */
 static void deal_again(uint32_t active, uint32_t first)
 {
     assert(active > 0 && active <= node.shards);
@@ -142,7 +150,7 @@ COLD static void look(struct worker *w, uint64_t now_ns)
 
 /* ---- moving connections */
 
-/* Nothing but its worker's table refers to it, or will once it is at rest. */
+/* True if only its worker's table refers to c, or that will be so once c is idle. */
 static bool may_move(struct conn *c)
 {
     const uint32_t harmless = CONN_UNIX | CONN_TLS | CONN_MULTI | CONN_INSPECTED | CONN_LOCAL |
@@ -172,7 +180,7 @@ static void stay(struct conn *c)
     if (!(c->flags & CONN_RECV_PAUSED)) io_stream_resume(c->worker->shard.io, &c->stream);
 }
 
-/* False: it stays. */
+/* Picks c's new worker. Returns false if c stays. */
 static bool set_out(struct worker *w, struct conn *c)
 {
     assert(c->leaves && c->worker == w);
@@ -192,7 +200,8 @@ static bool is_overdue(struct conn *c)
            c->worker->shard.reactor.mono_ns - c->leaves_since_ns > LEAVE_NS;
 }
 
-/* Returns the workers for which a connection is ready. */
+/* Advances the connections that are to move. Returns the mask of the workers to which one can
+ * move now. */
 static uint64_t sort_out(struct worker *w)
 {
     uint64_t targets = 0;
@@ -212,7 +221,8 @@ static uint64_t sort_out(struct worker *w)
     return targets;
 }
 
-/* While this thread waited for the token, others may have closed connections or written to them. */
+/* Moves the idle connections that are bound for `to`. They are checked again, because other
+ * threads may have written to them or closed them while we waited for the token. */
 static void move_all(struct worker *w, struct worker *to)
 {
     assert(to != w && worker_is_held(to));
@@ -246,7 +256,7 @@ COLD static void send_off(struct worker *w)
     }
 }
 
-/* ---- the part */
+/* ---- module hooks */
 
 static void begin_pass(struct worker *w)
 {
@@ -268,7 +278,7 @@ static void try_again(struct conn *c, void *unused)
     c->deal = c->worker->deal - 1;
 }
 
-/* Connections that could not leave a worker that is to sleep. */
+/* On a worker that should be asleep, retries the connections that could not move earlier. */
 static void cron(struct worker *w, int64_t now_ms)
 {
     (void)now_ms;

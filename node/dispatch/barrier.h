@@ -1,11 +1,12 @@
-/* node/dispatch/barrier.h: a hold of all shards (hold.h). One worker changes what all read as plain fields, such as settings. */
+/* node/dispatch/barrier.h: a barrier is a hold of all shards (hold.h). It lets one worker change
+ * data that all workers read without synchronization, such as settings. */
 #ifndef MOON_NODE_DISPATCH_BARRIER_H
 #define MOON_NODE_DISPATCH_BARRIER_H
 
 #include "node/dispatch/hold.h"
 
-/* Returns when every other worker is paused between two commands. False: the node stops, they may never come. Keep short what
- * comes between. */
+/* Returns once every other worker is asleep or paused between two commands. Returns false if the
+ * node is shutting down, since they may never pause. Call barrier_end() soon. */
 MUST_CHECK bool barrier_begin(struct worker *w);
 void barrier_end(void);
 

@@ -1,26 +1,32 @@
-/* Connections that wait for a key. What waits is one shared record, struct blocked: it belongs to the worker of the
- * connection (its home) and to each shard on which it is registered. One atomic says who answers it
- * (exec/block.h); the others find it taken and let go.
+/* Connections that are blocked on keys. A blocked command is one reference-counted struct
+ * blocked. It is shared by the connection's worker (its home) and by each shard on which it is
+ * registered. One atomic flag decides which thread answers it (shard/exec/block.h), and the
+ * others drop it when they see the flag.
  *
- * Notes. Workers tell each other of it by notes that lie in the record itself, so that telling never fails and
- * needs no room: a list per worker, pushed by compare-and-swap, taken whole. A note says "look at it", no more; it is
- * in a list once at most:
+ * Notes. Workers signal each other with notes that are embedded in the struct, so sending one
+ * never fails and needs no mailbox space. Each worker has a lock-free inbox, which a note is in
+ * at most once:
  *
- *   part's note   to a shard: your turn to try (walk), or, if it is taken: forget it
- *   home's note   to the connection's worker: the answer is in the record
+ *   a part's note   to a shard: try your keys next, or unregister it if it is taken
+ *   the home note   to the connection's worker: the answer is in the struct
  *
- * A worker that leaves a note for a sleeping shard reads it there itself, on the borrowed shard. Each note on its way and each registration holds the record.
+ * A worker that leaves a note for a sleeping shard borrows that shard and processes the note
+ * itself. Each note in flight and each registration holds a reference.
  *
- * The walk. Shards are visited one after the other in the order of the keys: each tries those of its keys that
- * come next, and if there is nothing registers them and passes the record on. So the first key that has something
- * is served, and a push to an earlier key while a later one is tried claims the record first or comes after.
+ * The walk. Shards are visited one at a time, in the order of the keys. Each tries its next keys
+ * and, if there is nothing, registers them and passes the command on. So the first key with data
+ * is served. A push to an earlier key while a later one is being tried either claims the command
+ * first or counts as later.
  *
- * A move between two shards (BLMOVE) waits on that of its source, and runs while both are held (exec/serve.c).
+ * A move between two shards (BLMOVE) waits on its source's shard, and runs while both are held
+ * (shard/exec/serve.c).
  *
- * XREAD and XREADGROUP give what all their keys have. If these lie on several shards it runs while those are held,
- * and if there is nothing it is registered on all of them before they go on.
+ * XREAD and XREADGROUP return data from all their keys. If those are on several shards, the
+ * command runs while they are held. If there is nothing, it is registered on all of them before
+ * they are released.
  *
- * A connection that waits is not parsed. Its earlier replies were all given before its command ran. */
+ * A blocked connection is not parsed. All its earlier requests were answered before the command
+ * ran. */
 #include "node/dispatch/block.h"
 
 #include "node/dispatch/borrow.h"
@@ -32,11 +38,11 @@
 
 struct block_note {
     struct inbox_link link;
-    struct block_note *next; /* in block_work.served_head */
+    struct block_note *next; /* Links block_work.served_head. */
     struct blocked *of;
     atomic_bool posted;
 };
-struct block_part { /* of one shard; its thread's, but for the note */
+struct block_part { /* The registration on one shard. All but the note belongs to that shard. */
     struct waiter_part wp;
     struct block_note note;
     uint32_t shard;
@@ -46,26 +52,30 @@ enum { COUNT_NOT_YET, COUNT_YES, COUNT_OVER };
 struct blocked {
     struct waiter waiter;
     _Atomic uint32_t holders;
-    _Atomic uint32_t counted; /* in node.blocked: registered everywhere, and not taken */
-    atomic_bool overdue;      /* its time was over before that: whoever ends the walk lets it go */
-    /* Of the home worker. */
-    struct conn *conn; /* NULL: gone */
+    /* COUNT_YES while node.blocked counts it: registered everywhere and not taken. */
+    _Atomic uint32_t counted;
+    /* It timed out during the walk, so the shard that ends the walk replies the timeout. */
+    atomic_bool overdue;
+    /* These fields belong to the home worker. */
+    struct conn *conn; /* NULL once the connection has closed or been answered. */
     uint64_t conn_id;
     uint32_t conn_index, home, pend;
     uint16_t user;
     struct timer timer;
-    /* Of whoever has the walk. */
-    uint32_t from, end; /* argv: keys that were not looked at yet */
-    /* Of whoever took it, then of home. */
+    /* The keys in argv that are still to be tried. Only the shard that the walk has reached uses
+     * them. */
+    uint32_t from, end;
+    /* The thread that claims the waiter writes the reply, and then hands it to the home worker. */
     struct buf reply;
-    struct gate *gate; /* what the reply waits for on several shards; NULL: nothing */
+    struct gate *gate; /* The positions in several WALs that the reply waits for, or NULL. */
     struct block_note home_note;
-    size_t bytes; /* all of it */
+    size_t bytes; /* Size of the whole allocation. */
     uint32_t parts;
-    struct block_part part[]; /* then argv, and what it views */
+    struct block_part part[]; /* Followed by argv and the arguments' bytes. */
 };
 
-static struct blocked *blocked_of(const struct conn *c) /* with CONN_WAIT_KEYS, else NULL */
+/* Returns NULL unless c has CONN_WAIT_KEYS. */
+static struct blocked *blocked_of(const struct conn *c)
 {
     return c->part[CONN_PART(block)];
 }
@@ -75,7 +85,7 @@ static uint32_t shard_of_arg(const struct request *rq, uint32_t i)
     return slot_shard(slot_of_key(rq->argv[i]), node.shards);
 }
 
-/* ---- life */
+/* ---- creating and freeing */
 
 static void copy_args(struct request *to, const struct request *from, struct bytes *argv)
 {
@@ -99,7 +109,8 @@ static void add_part(struct blocked *b, uint32_t shard)
     p->wp.waiter = &b->waiter;
 }
 
-/* Keys: argv[first … end). NULL: no memory. */
+/* Creates the state of a command that blocks on the keys argv[first, end). Returns NULL if
+ * memory runs out. */
 static struct blocked *blocked_try_new(struct conn *c, const struct request *rq, uint32_t first,
                                        uint32_t end)
 {
@@ -113,7 +124,7 @@ static struct blocked *blocked_try_new(struct conn *c, const struct request *rq,
     if (b == NULL) return NULL;
     b->bytes = bytes;
     b->waiter.proto = c->session.proto;
-    b->holders = 1; /* home's */
+    b->holders = 1; /* The home worker's reference. */
     b->home = c->worker->index;
     b->conn_id = c->id;
     b->conn_index = c->index;
@@ -144,8 +155,9 @@ static void release(struct blocked *b)
     mem_free(MEM_CONN, b, b->bytes);
 }
 
-/* INFO and CLIENT LIST say that it waits when it does so on all its shards: from then on whoever pushes serves it,
- * and until the reply to that push. */
+/* INFO and CLIENT LIST show a client as blocked only once it is registered on all its shards.
+ * From then on any push serves it, and it is no longer shown by the time that push gets its
+ * reply. */
 static void count(struct blocked *b)
 {
     if (atomic_exchange_explicit(&b->counted, COUNT_YES, memory_order_seq_cst) == COUNT_NOT_YET)
@@ -185,7 +197,8 @@ static struct block_part *part_of(struct blocked *b, uint32_t shard)
 
 /* ---- notes */
 
-/* Answers need the connection's thread, and a job runs on the stack of one thread. */
+/* True if only the target's own thread may process the note. Answers need the connection's
+ * thread, and a job's stack belongs to one thread. */
 static bool needs_thread(const struct block_note *n)
 {
     return n == &n->of->home_note || n->of->waiter.rq.spec->spread == SPREAD_JOB;
@@ -208,7 +221,7 @@ static void post(uint32_t to, struct block_note *n)
     deliver(node.workers[to], n);
 }
 
-/* Forgets it on this shard, or tells the other to. */
+/* Unregisters a part on this shard, or sends a note to its shard to do so. */
 static void forget(struct worker *w, struct block_part *p)
 {
     assert(worker_is_held(w));
@@ -230,7 +243,7 @@ static void forget_all(struct worker *w, struct blocked *b)
         forget(w, &b->part[i]);
 }
 
-/* ---- whose it is */
+/* ---- the slow log */
 
 static struct for_conn asker(const struct blocked *b)
 {
@@ -238,7 +251,8 @@ static struct for_conn asker(const struct blocked *b)
         .id = b->conn_id, .index = b->conn_index, .home = (uint16_t)b->home, .user = b->user};
 }
 
-/* Its wait is over, by somebody else's command or by its time. How long it waited does not make it slow. */
+/* Reports a command that was served or timed out. Its duration is 0, because time spent blocked
+ * does not make it slow. */
 static void tell_slowlog(struct worker *w, const struct blocked *b, size_t reply_bytes)
 {
     assert(worker_is_held(w));
@@ -250,9 +264,9 @@ static void tell_slowlog(struct worker *w, const struct blocked *b, size_t reply
     w->running_for = running_for;
 }
 
-/* ---- at home */
+/* ---- on the home worker */
 
-/* The wait is over; b is held by the caller. */
+/* Detaches c from its blocked command. The home worker's reference is released elsewhere. */
 static void detach(struct conn *c)
 {
     struct worker *w = c->worker;
@@ -289,12 +303,14 @@ static void conn_closed(struct conn *c)
     struct blocked *b = blocked_of(c);
     if (b == NULL) return;
     detach(c);
-    if (!waiter_take(&b->waiter)) return; /* the answer is on its way, and releases it */
+    /* The answer is already on its way, and its arrival releases the reference. */
+    if (!waiter_take(&b->waiter)) return;
     forget_all(c->worker, b);
     release(b);
 }
 
-/* Every key is tried once, however short the time. */
+/* Replies the timeout, unless the walk is still in progress: every key is tried once, however
+ * short the timeout. */
 static void on_timeout(struct timer *t)
 {
     struct blocked *b = container_of(t, struct blocked, timer);
@@ -306,7 +322,8 @@ static void on_timeout(struct timer *t)
     buf_init(&text, MEM_REPLY);
     struct reply reply = {.out = &text, .proto = b->waiter.proto};
     reply_null_array(&reply);
-    if (block_let_go(c, buf_bytes(&text))) conn_flush(c); /* no pass may come for long */
+    /* Flush now, because the next loop iteration may be far off. */
+    if (block_let_go(c, buf_bytes(&text))) conn_flush(c);
     buf_free(&text);
 }
 
@@ -315,7 +332,8 @@ static void on_eof_timeout(struct timer *t)
     conn_close_now(container_of(t, struct blocked, timer)->conn);
 }
 
-/* A client that has closed its socket looks like one that only sends no more and still reads. */
+/* A closed socket looks the same as a half-closed one whose client still reads, so a job gets
+ * another second. */
 bool block_outlasts_eof(struct conn *c)
 {
     struct blocked *b = blocked_of(c);
@@ -325,7 +343,8 @@ bool block_outlasts_eof(struct conn *c)
     return true;
 }
 
-/* As finish(); what the connection sent behind it is not parsed before it is answered. */
+/* Like finish(), for a reply that must wait for a gate. c's later requests are not parsed until
+ * then. */
 static void finish_later(struct conn *c, const struct gate *gate, struct bytes wire)
 {
     assert((c->flags & CONN_WAIT_KEYS) && waiter_is_taken(&blocked_of(c)->waiter));
@@ -335,7 +354,7 @@ static void finish_later(struct conn *c, const struct gate *gate, struct bytes w
     gate_answer(c, pend, gate, wire);
 }
 
-/* The answer is here. */
+/* Delivers the answer on the home worker. */
 static void arrive(struct blocked *b)
 {
     assert(worker_is_self(node.workers[b->home]) && waiter_is_taken(&b->waiter));
@@ -359,20 +378,23 @@ static void start(struct conn *c, struct blocked *b)
     block_work(w)->count++;
     b->timer.fire = on_timeout;
     const char *error = block_timeout_of(rq, reactor_now_ms(&w->shard.reactor), &ms);
-    /* An error is the command's to reply. The turn began up to a millisecond after its reading: never early. */
+    /* The command itself reports a bad timeout. The clock was read up to 1 ms ago, so add 1 ms
+     * to never fire early. */
     if (error == NULL && ms > 0) reactor_arm(&w->shard.reactor, &b->timer, (uint64_t)ms + 1);
 }
 
 /* ---- on a shard */
 
-/* This shard took it; what it replied is in `reply`, and waits for shard.gate_lsn. */
+/* Delivers the reply after this shard has claimed the waiter. The reply waits for
+ * shard.gate_lsn. */
 static void answer(struct worker *w, struct blocked *b, struct buf *reply)
 {
     assert(b->reply.len == 0);
     b->reply = *reply;
     buf_init(reply, MEM_REPLY);
     forget_all(w, b);
-    if (b->home == w->index && worker_self() == w) { /* who works in its place has no sockets */
+    /* Only the home worker's own thread may touch its sockets. */
+    if (b->home == w->index && worker_self() == w) {
         if (b->conn != NULL && w->shard.gate_lsn > b->conn->gate_lsn)
             b->conn->gate_lsn = w->shard.gate_lsn;
         arrive(b);
@@ -435,8 +457,8 @@ static void run_apart(struct worker *w, uint64_t shards, const struct request *r
     uint64_t mask = s->mask;
     enum shard_pressure pressure = w->shard.pressure;
     s->mask = shards;
-    if (run->waiter != NULL)
-        w->shard.pressure = PRESSURE_NONE; /* who waited is served, as on one shard */
+    if (run->waiter != NULL) /* A blocked client is served even at maxmemory, as on one shard. */
+        w->shard.pressure = PRESSURE_NONE;
     cross_tx_begin(s, node_txid(w));
     cross_run_waiter(s, rq, run, reply);
     cross_tx_end(s);
@@ -469,7 +491,7 @@ void block_on_apart(struct shard *shard, struct waiter_part *wp)
     struct reply reply = {.out = &out, .proto = b->waiter.proto};
     rq.key = db_key(rq.key.db, rq.argv[1]);
     run_apart(w, shards, &rq, &run, &reply);
-    assert(!run.waits); /* there is an element, and all keep away from it */
+    assert(!run.waits); /* The source has an element, and both keys are locked or free. */
     shard_unwait(shard, wp);
     p->registered = false;
     if (!run.lost) {
@@ -483,7 +505,8 @@ void block_on_apart(struct shard *shard, struct waiter_part *wp)
     release(b);
 }
 
-/* Keys that were kept for those who wait may go on now. */
+/* Serves the keys that were locked for blocked clients, holding the shards of their destinations
+ * if needed. */
 static COLD void serve_kept(struct worker *w)
 {
     assert(worker_is_self(w) && !w->hold.on);
@@ -492,7 +515,7 @@ static COLD void serve_kept(struct worker *w)
     shard_serve_kept(&w->shard);
 }
 
-/* NULL: a null array, its time is over. */
+/* Answers with `error`, or with the null array of a timeout if that is NULL. */
 static void answer_nothing(struct worker *w, struct blocked *b, const char *error)
 {
     assert(worker_is_held(w));
@@ -510,7 +533,8 @@ static void answer_nothing(struct worker *w, struct blocked *b, const char *erro
     answer(w, b, &text);
 }
 
-/* Tries the keys from b->from on that lie together on this shard. True: there was nothing, and it is registered. */
+/* Tries the keys argv[b->from, until), which are all on this shard. Returns true if there was
+ * nothing and they are now registered. */
 static bool try_here(struct worker *w, struct blocked *b, uint32_t until)
 {
     assert(b->from < until && until <= b->end);
@@ -551,7 +575,7 @@ static void walk_on(struct worker *w, void *arg, bool refused)
     release(b);
 }
 
-/* True: a transaction has spoken for its keys, and the walk goes on behind it. */
+/* If a transaction has locked the command's keys, queues the walk behind it and returns true. */
 static COLD bool waits_for_transaction(struct worker *w, struct blocked *b)
 {
     struct arena_mark mark = arena_mark(&w->args);
@@ -567,7 +591,7 @@ static COLD bool waits_for_transaction(struct worker *w, struct blocked *b)
     return must;
 }
 
-/* granted: the keys that come next here are its own now. */
+/* Continues the walk on this shard. `granted` means that the next keys' locks are already held. */
 static void walk(struct worker *w, struct blocked *b, bool granted)
 {
     assert(worker_is_held(w) && b->from <= b->end);
@@ -606,7 +630,7 @@ void block_take(struct worker *w)
         struct block_note *n = container_of(link, struct block_note, link);
         struct blocked *b = n->of;
         assert(atomic_load_explicit(&n->posted, memory_order_relaxed));
-        link = link->next; /* before n is posted again, or gone */
+        link = link->next; /* Advance first, because n may be posted again or freed. */
         if (!worker_is_self(w) && needs_thread(n)) {
             deliver(w, n);
             continue;
@@ -621,7 +645,8 @@ void block_take(struct worker *w)
     }
 }
 
-/* Reads the notes that this thread has left for other shards, or wakes their threads. */
+/* Processes the notes that this thread has left for other shards by borrowing them, or else
+ * wakes their threads. */
 static void visit(struct worker *w)
 {
     assert(worker_is_self(w) && !w->hold.on);
@@ -644,12 +669,13 @@ void block__end_batches(struct worker *w)
     visit(w);
     borrow__give_back(w);
     if (block_noted(w))
-        block_take(w); /* what was served on those shards is answered in this pass */
+        /* Answer the clients that those shards have served, still in this iteration. */
+        block_take(w);
 }
 
-/* ---- a request */
+/* ---- starting a command */
 
-/* What the run found out goes over to b, which may be NULL. */
+/* Hands the data from exec_keep() to b. If b is NULL, frees it and releases the job. */
 static void take_kept(struct blocked *b, struct block_run *run)
 {
     if (b == NULL && run->job != NULL) run->job->release(run->job);
@@ -659,7 +685,8 @@ static void take_kept(struct blocked *b, struct block_run *run)
         b->waiter.kept = run->kept;
 }
 
-/* All its keys are here: it runs as any command, and only if there is nothing a record is made. */
+/* Runs a command whose keys are all on this shard. Its blocked state is allocated only if it has
+ * to wait. */
 static void run_or_wait(struct worker *w, struct conn *c, const struct request *rq, uint32_t first,
                         uint32_t end)
 {
@@ -685,7 +712,8 @@ static void run_or_wait(struct worker *w, struct conn *c, const struct request *
     dispatch__reply_end(w, c, &reply, begin);
 }
 
-/* Most jobs end in their first run, so a shard that sleeps is not woken for it. False: it is to begin on that shard's thread. */
+/* Tries a job on a borrowed shard, since most jobs finish in their first run. Returns false if
+ * it must start on that shard's own thread. */
 static bool ran_borrowed(struct worker *w, struct conn *c, const struct request *rq)
 {
     assert(rq->spec->spread == SPREAD_JOB);
@@ -721,7 +749,7 @@ static void wait_apart(struct worker *w, struct conn *c, const struct request *r
     release(b);
 }
 
-/* Registers it on the shard of its source, which is held. NULL: no memory. */
+/* Registers a move on the held shard of its source. Returns NULL if memory runs out. */
 static struct blocked *wait_there(struct conn *c, const struct request *rq,
                                   const struct block_run *run)
 {
@@ -739,7 +767,7 @@ static struct blocked *wait_there(struct conn *c, const struct request *rq,
     return b;
 }
 
-/* Registers it on the shards of all its keys, which are held. NULL: no memory. */
+/* Registers a read on the held shards of all its keys. Returns NULL if memory runs out. */
 static struct blocked *wait_everywhere(struct conn *c, const struct request *rq,
                                        struct block_run *run)
 {
@@ -770,7 +798,8 @@ out:
     return NULL;
 }
 
-/* Both ways in which a command runs on held shards, and may wait then. */
+/* Runs a move or a stream read whose keys are on several shards, holding those, and blocks c if
+ * there is nothing. */
 static void run_held(struct worker *w, struct conn *c, struct request *rq, bool moves)
 {
     assert(c->pends_count == 0);
@@ -818,7 +847,7 @@ void block__place(struct worker *w, struct conn *c, struct request *rq)
     if (n > 0) assert(at[n - 1] - at[0] == n - 1);
     bool moves = rq->spec->spread == SPREAD_WAIT_MOVE;
     uint64_t shards = rq->spec->spread == SPREAD_WAIT_READ ? dispatch__shards_of(w, rq) : 0;
-    if (n == 0) /* the command replies why */
+    if (n == 0) /* No keys were found, so the command replies its own error. */
         run_or_wait(w, c, rq, 0, 0);
     else if (here == n && sched_is_empty(&w->shard.sched))
         run_or_wait(w, c, rq, at[0], at[0] + (moves ? 1 : n));
@@ -830,7 +859,7 @@ void block__place(struct worker *w, struct conn *c, struct request *rq)
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
 }
 
-/* ---- the part */
+/* ---- module hooks */
 
 static bool open_part(struct worker *w)
 {

@@ -1,4 +1,5 @@
-/* node/dispatch/block.h: connections that wait for a key (BLPOP, BZPOPMIN …): block.c. */
+/* node/dispatch/block.h: connections that are blocked on keys (BLPOP, BZPOPMIN, …). These
+ * functions run on the thread that holds the worker's run token. block.c describes the design. */
 #ifndef MOON_NODE_DISPATCH_BLOCK_H
 #define MOON_NODE_DISPATCH_BLOCK_H
 
@@ -6,38 +7,43 @@
 
 struct blocked;
 struct block_note;
-/* Of a worker. Asked for each batch and each publication: inlined below. */
+/* Per-worker state. It is public because the inline functions below check it for every batch. */
 struct block_work {
-    struct inbox notes;                            /* by any worker */
-    struct block_note *served_head, **served_tail; /* answers, until the pass ends */
-    uint64_t visits;                               /* bits: shards that have notes from this one */
-    uint32_t count;                                /* connections that wait */
+    struct inbox notes; /* Incoming notes from any worker. */
+    /* Answers to be sent at the end of the loop iteration. */
+    struct block_note *served_head, **served_tail;
+    uint64_t visits; /* Mask of the shards for which this worker has left notes. */
+    uint32_t count;  /* Number of blocked connections. */
 };
 static inline struct block_work *block_work(const struct worker *w)
 {
     return part_state(w, block);
 }
 
-/* A command of SPREAD_WAIT, SPREAD_WAIT_MOVE, SPREAD_JOB, or SPREAD_WAIT_READ with BLOCK: runs it, or makes c wait. */
+/* Runs a command that may block, or blocks c. Its spread is SPREAD_WAIT, SPREAD_WAIT_MOVE,
+ * SPREAD_JOB, or SPREAD_WAIT_READ with BLOCK. */
 void block__place(struct worker *w, struct conn *c, struct request *rq);
-/* Ends a wait with this reply (empty: none). False: c does not wait, or its answer is on the way. */
+/* Unblocks c with the reply `wire`, which may be empty. Returns false if c is not blocked, or if
+ * its answer is already on the way. */
 bool block_let_go(struct conn *c, struct bytes wire);
-/* The client sends no more. True: it waits for a job, and is closed if that takes another second. */
+/* Handles EOF from the client. Returns true if it waits for a job; it is then closed if the job
+ * takes another second. */
 bool block_outlasts_eof(struct conn *c);
-bool block_shown(const struct conn *c); /* "b" in CLIENT LIST */
-bool block_waits(const struct conn *c); /* and nobody is about to answer it */
-const struct request *
-block_request(const struct conn *c); /* what c waits with; NULL: it does not */
+bool block_shown(const struct conn *c); /* True if CLIENT LIST shows c with the flag "b". */
+/* True if c is blocked and no thread has claimed its answer yet. */
+bool block_waits(const struct conn *c);
+/* Returns the request that c is blocked in, or NULL. */
+const struct request *block_request(const struct conn *c);
 
-/* Once per batch, after requests were taken in and before they run: who was seen to wait by whoever sent one of
- * them is then registered. */
+/* Processes the incoming notes. Call it in each batch, after requests are taken in and before
+ * they run. A client that the sender of one of those requests saw as blocked is then registered. */
 void block_take(struct worker *w);
 static inline bool block_noted(const struct worker *w)
 {
     return unlikely(inbox_pending(&block_work(w)->notes));
 }
 void block__end_batches(struct worker *w);
-/* After the requests of a pass. */
+/* Call it after the last batch of a loop iteration. */
 static inline void block_end_batches(struct worker *w)
 {
     if (unlikely(block_work(w)->visits != 0) || block_noted(w)) block__end_batches(w);
@@ -46,9 +52,11 @@ static inline bool block_served(const struct worker *w)
 {
     return unlikely(block_work(w)->served_head != NULL);
 }
-/* The end of the pass, after the log's frame: answers leave for other workers. */
+/* Sends the answers for other workers' clients. Call it at the end of the loop iteration, after
+ * the WAL write. */
 void block__publish(struct worker *w);
-/* An answer that was held for the log may leave; or the log failed. */
+/* block__answer() releases an answer that waited for the WAL. If the WAL failed, block__fail()
+ * first replaces it with an error. */
 void block__answer(struct worker *w, struct blocked *b);
 void block__fail(struct blocked *b, struct bytes error);
 void block_on_apart(struct shard *shard, struct waiter_part *p);

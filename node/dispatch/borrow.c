@@ -1,18 +1,21 @@
-/* A request for a shard that sleeps would wake it by an eventfd: 45 to 60 µs and two context switches for a
- * command of half a microsecond. Instead its token (shard/rt/reactor.h) is taken and the command runs on its
- * shard: its keyspace, log, scratch and counters, by our thread. Shards that work never borrow, so busy shards run
- * in parallel.
+/* Borrowing sleeping shards. Waking a shard through its eventfd takes 45 to 60 µs and two
+ * context switches, for a command of half a microsecond. So the requesting worker takes the
+ * shard's run token (shard/rt/reactor.h) and runs the command itself, on that shard's keyspace,
+ * WAL and counters. A busy shard is never borrowed, so busy shards still run in parallel.
  *
- * Order. A connection's requests run in order on each shard: we take a token only if no request of ours is under
- * way to that shard, and a part of a command that goes there by message sends all after it the same way. Requests of other workers in its mailbox came from other connections.
+ * Order. A connection's requests run in order on each shard, because a worker borrows a shard
+ * only if it has no message in flight to it. Once one request goes by message, the following
+ * ones do too. Other workers' requests in the shard's mailbox belong to other connections.
  *
- * Replies leave after the write. The kernel must have the effects before a reply leaves: we write the frames of all borrowed shards
- * ourselves when we give the tokens back, and send after that. So the cut passes the transactions over those shards at that moment,
- * and no thread is woken for them. Under `appendfsync always` a reply waits for the shard's own ring, so its thread is needed anyway
- * and nothing is borrowed. The same while a transaction has key locks there: who meets them waits, on that thread.
+ * Durability. The kernel must have a command's effects before its reply leaves. The borrower
+ * writes the WALs of all borrowed shards when it gives them back, and sends replies afterwards.
+ * That also moves the cut past the transactions among those shards, without waking any thread.
+ * Under `appendfsync always` nothing is borrowed, because the sync needs the shard's own thread
+ * anyway. Nor is a shard with key locks borrowed, because commands that meet them wait on its
+ * thread.
  *
- * What the shard's thread alone can do (background tasks, file operations, replies to its own connections) is
- * left for it, and it is woken. */
+ * If work is left that only the shard's thread can do, such as background tasks, file operations
+ * or replies to its own connections, that thread is woken. */
 #include "node/dispatch/borrow.h"
 
 #include "node/config/config.h"
@@ -20,7 +23,8 @@
 #include "node/dispatch/gate.h"
 #include "node/dispatch/multishard_priv.h"
 
-#define HOLD_NS_MAX 50000u /* what a wake takes; in ticks, too, or less */
+/* About the cost of a wakeup. It is also used as a tick count, which is at most as long. */
+#define HOLD_NS_MAX 50000u
 
 static bool may_borrow(const struct worker *owner)
 {
@@ -29,8 +33,9 @@ static bool may_borrow(const struct worker *owner)
            owner->stage == WORKER_RUNS && !backpressure__behind(owner);
 }
 
-/* Its thread, or who worked here before, may have come later into its pass than we into ours: what it told then is not
- * undone. (A clock that was set back is believed when the thread wakes.) */
+/* Sets a borrowed shard's clock to ours, but never backwards: its thread or an earlier borrower
+ * may have seen a later time. A wall clock that was set back takes effect when the shard's
+ * thread wakes. */
 static void bring_time(const struct shard *from, struct shard *to)
 {
     int64_t told_ms = from->run.now_ms > to->run.now_ms ? from->run.now_ms : to->run.now_ms;
@@ -65,7 +70,7 @@ __attribute__((noinline)) bool borrow__take_token(struct worker *w, uint32_t sha
 struct slab *borrow__enter(const struct worker *w, struct worker *owner)
 {
     assert_slow(worker_is_held(owner));
-    owner->running = w->running; /* the slow log names the client */
+    owner->running = w->running; /* So that the slow log can name the client. */
     owner->shard.ticks = w->shard.ticks;
     return slab_use(owner->shard.slab);
 }
@@ -83,7 +88,7 @@ void borrow__run(struct worker *w, uint32_t shard, const struct request *rq, str
     struct worker *owner = w->peers[shard].worker;
     struct slab *own = borrow__enter(w, owner);
     shard_run(&owner->shard, rq, reply);
-    /* A script that has taken other shards serves when it lets them go. */
+    /* If a script has taken other shards, waiters are served when it releases them. */
     if (shard_has_ready(&owner->shard) && owner->shard.run.cross == NULL)
         shard_serve_waiters(&owner->shard);
     borrow__leave(w, owner, own);
@@ -106,7 +111,8 @@ void borrow__reply_gated(struct worker *w, struct conn *c, const struct shard *o
     struct gate hold = {.shards = 0};
     gate_add(&hold, owner);
     gate_reply(c, &hold, reply, start);
-    if (owner->gated) borrow__give_back_all(w); /* it has logged more than its segments hold */
+    /* The shard has logged more than its prepared WAL segments hold, so it needs its own thread. */
+    if (owner->gated) borrow__give_back_all(w);
 }
 
 bool borrow__take_all(struct worker *w, uint64_t shards)
@@ -125,9 +131,10 @@ bool borrow__keep(struct worker *w)
     return config.lending;
 }
 
-/* ---- the end */
+/* ---- giving shards back */
 
-/* The parts of transactions among them are all written before any shard looks at the cut. */
+/* Writes the WALs of all borrowed shards before any of them checks the cut, so that the
+ * transactions among them are complete. */
 static void write_logs(struct worker *w)
 {
     assert_slow(!w->hold.on);
@@ -142,7 +149,7 @@ static void write_logs(struct worker *w)
         worker_look_at_cut(node.workers[i]);
 }
 
-/* Something is left that only its own thread can do. */
+/* True if the shard has work left that only its own thread can do. */
 static bool is_owed(const struct worker *owner)
 {
     return reactor_owed(&owner->shard.reactor) || owner->dirty != NULL ||
@@ -160,7 +167,8 @@ void borrow__give_back_all(struct worker *w)
         struct worker *owner = w->peers[__builtin_ctzll(w->borrowed)].worker;
         if (unlikely(owner->owes_publish || block_served(owner))) dispatch__publish_for(owner);
         bool wake = is_owed(owner);
-        w->borrowed &= w->borrowed - 1; /* from here on whoever moves its cut wakes it */
+        /* From here on, a thread that advances this shard's cut wakes it. */
+        w->borrowed &= w->borrowed - 1;
         reactor_give(&owner->shard.reactor, TOKEN_FREE);
         if (wake) reactor_wake(&owner->shard.reactor);
     }

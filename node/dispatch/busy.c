@@ -1,8 +1,12 @@
-/* While a script is over busy-reply-threshold, every client of the node gets BUSY, except for SCRIPT KILL, AUTH, MULTI and their
- * like (CMD_ALLOW_BUSY). Workers that run answer so at admission. The script's thread answers for itself and for the workers whose
- * tokens it has: between two steps of the script it takes new connections, looks into the input and the sockets of those that wait for
- * nothing, and answers there and then. On those workers, connections with requests in flight and those with TLS wait. So do those of other
- * nodes: some of their commands have no reply, and BUSY to one of them would be taken for the reply to the next. */
+/* While a script exceeds busy-reply-threshold, every client of the node gets BUSY, except for
+ * commands with CMD_ALLOW_BUSY such as SCRIPT KILL, AUTH and MULTI. Workers that are still
+ * running reply so at admission.
+ *
+ * The script's thread answers for itself and for the workers whose tokens it holds. Between two
+ * steps of the script it accepts connections, reads the input and sockets of idle connections,
+ * and replies at once. On those workers, connections with requests in flight or with TLS have to
+ * wait. So do connections from other nodes: some of their commands have no reply, so a BUSY
+ * would be taken for the reply to the next one. */
 #include <unistd.h>
 
 #include "node/commands.h"
@@ -13,7 +17,7 @@
 #include "shard/rt/sock.h"
 #include "shard/script/script.h"
 
-#define REQUEST_BYTES_MAX 4096u /* a longer one waits */
+#define REQUEST_BYTES_MAX 4096u /* A longer request waits for the script to end. */
 
 static const char *busy_text(void)
 {
@@ -30,7 +34,8 @@ static bool is_quiet(const struct conn *c)
            c->pends_count == 0 && c->session.reply_mode == REPLY_ON;
 }
 
-/* The kernel has all that the held shards have logged, so no reply of this pass can tell of a write that a crash would lose. */
+/* True if the WALs of all held shards are safe to their ends, so that no reply can show a write
+ * that a crash would lose. */
 static bool logs_are_written(void)
 {
     EACH_SHARD (i, worker_holds(worker_self())) {
@@ -40,7 +45,8 @@ static bool logs_are_written(void)
     return true;
 }
 
-/* Sends the replies to requests that ran just before the script, which would leave at the end of the pass. True: none is left. */
+/* Sends the replies to requests that ran just before the script, which would normally leave at
+ * the end of the loop iteration. Returns true if none is left. */
 static bool send_earlier_replies(struct conn *c)
 {
     if (conn_output_bytes(c) == 0) return true;
@@ -61,7 +67,8 @@ static bool is_shutdown(const struct request *rq)
            bytes_is(rq->argv[1], "nosave");
 }
 
-/* WATCH may have to ask other shards, which wait for this one. */
+/* True if the script's thread can run this request. WATCH cannot, because it may need shards
+ * that are waiting for this one. */
 static bool is_heard(const struct request *rq)
 {
     return spec_fits_arity(rq->spec, rq->argc) && (rq->spec->flags & CMD_ALLOW_BUSY) &&
@@ -75,13 +82,14 @@ static void run(struct conn *c, const struct request *rq, struct reply *reply)
         struct call call = {
             .spec = rq->spec, .argv = rq->argv, .argc = rq->argc, .reply = reply, .conn = c};
         rq->spec->run_conn(&call);
-    } else { /* those of SCRIPT and FUNCTION: they look at nothing else */
+    } else { /* SCRIPT and FUNCTION subcommands need no shard. */
         struct exec x = {.spec = rq->spec, .argv = rq->argv, .argc = rq->argc, .reply = reply};
         rq->spec->run(&x);
     }
 }
 
-/* In a transaction nothing is queued now, so that it cannot run; EXEC ends it. */
+/* Replies BUSY. Inside MULTI the command is not queued, so the transaction is aborted, and an
+ * EXEC discards it. */
 static void refuse(struct conn *c, const struct cmd_spec *spec, struct reply *reply)
 {
     bool ends = (c->flags & CONN_MULTI) && spec != NULL && (spec->traits & TRAIT_RUNS_MULTI);
@@ -106,7 +114,7 @@ bool busy_admits(struct conn *c, const struct request *rq)
     return false;
 }
 
-/* Scripts and queries each turn it on and off. */
+/* Several scripts and queries may be busy at once, so the calls are counted. */
 void busy_set(bool on)
 {
     static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
@@ -135,7 +143,7 @@ static void answer(struct conn *c, const struct resp_request *in, struct reply *
         refuse(c, rq.spec, reply);
 }
 
-/* Answers the request at the start of `text`. Returns its length, or 0 if it is not whole yet. */
+/* Answers the request at the start of `text`. Returns its length, or 0 if it is incomplete. */
 static size_t answer_first(struct conn *c, struct bytes text)
 {
     struct worker *w = c->worker;
@@ -156,7 +164,8 @@ static size_t answer_first(struct conn *c, struct bytes text)
     return whole ? rq.wire_bytes : 0;
 }
 
-/* The request was received before the script began. What the batch holds of c is skipped, and parsed again if it is left. */
+/* Answers a request that was received before the script began. c's entries in the batch are
+ * skipped, and any later requests are parsed again. */
 static void hear_input(struct conn *c, struct bytes left)
 {
     size_t taken = c->flags & CONN_READY ? answer_first(c, left) : 0;
@@ -190,7 +199,8 @@ static void hear(struct conn *c, void *unused)
         hear_socket(c);
 }
 
-/* A thread that is in the kernel may be receiving from its sockets. Once woken, it waits for its token. */
+/* True if it is safe to read w's sockets. A thread asleep in the kernel may be receiving from
+ * them, so it is woken first, and then waits for its token. */
 static bool is_out_of_kernel(const struct worker *self, struct worker *w)
 {
     if (w == self || (self->hold.paused >> w->index & 1)) return true;

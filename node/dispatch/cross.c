@@ -1,22 +1,26 @@
-/* Requests whose keys lie on several shards: the worker of the connection holds those shards (hold.h), runs the request on their
- * data (shard/exec/cross.h) and lets them go on. It waits for all earlier replies of its connection.
+/* Requests whose keys are on several shards. The connection's worker holds those shards
+ * (hold.h), runs the request on their data (shard/exec/cross.h), and releases them. The request
+ * first waits for all earlier replies of its connection.
  *
- * Its reply waits until what it did and saw on all these shards lies inside the cut (gate.h). */
+ * Its reply waits until everything that it read and wrote on those shards is inside the cut
+ * (gate.h). */
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/gate.h"
 #include "node/dispatch/multishard_priv.h"
 #include "node/push.h"
 
-/* Its log is behind: an empty request is taken when it has caught up, and its answer lets the connection go on. */
+/* Stalls c until a lagging shard has caught up. That shard takes in no requests until then, so
+ * the answer to an empty probe resumes c. */
 static void wait_for_log(struct worker *w, struct conn *c, uint32_t shard)
 {
     assert(!w->hold.on && shard != w->index);
-    if (backpressure__must_wait(w, c)) return; /* for room */
+    if (backpressure__must_wait(w, c)) return; /* The probe needs mailbox space first. */
     enum reply_mode mode = c->session.reply_mode;
     struct msg_request r = {.kind = MSG_PROBE};
     message__send(c, shard, &r);
-    c->session.reply_mode = mode; /* the place is nobody's reply */
+    /* The probe's placeholder is not a reply, so it must not use up CLIENT REPLY SKIP. */
+    c->session.reply_mode = mode;
     dispatch__stall(w, c, CONN_WAIT_ORDER);
 }
 
@@ -51,7 +55,7 @@ void cross__begin_inside(struct worker *w, struct shard *home)
     w->cross.inside = true;
     begin_on(w, home, shard_bit(home->index), false);
     cross__tx_begin(w, true);
-    w->cross.binds_home = true; /* its reply may leave as an answer of that shard */
+    w->cross.binds_home = true; /* The script's reply may leave as an answer of the home shard. */
 }
 
 void cross__tx_begin(struct worker *w, bool scripts)
@@ -67,8 +71,9 @@ static bool is_behind(const struct shard *s)
     return s->journal != NULL && unlikely(journal_behind(s->journal));
 }
 
-/* Messages that a script has published wait for the gate of its home shard. So do later writes if it has left a log behind: it
- * writes to shards that it has not declared without asking their logs first. */
+/* Messages that a script has published wait for its home shard's gate. If the script left a WAL
+ * lagging, later writes wait for that gate too, because a script writes to undeclared shards
+ * without checking their WALs first. */
 void cross__tx_end(struct worker *w)
 {
     assert(w->hold.on && w->cross.in_tx);
@@ -95,7 +100,7 @@ static bool have_no_locks(uint64_t shards)
     return true;
 }
 
-/* Transactions with key locks are in its way: it queues behind them for all keys. */
+/* Some shard has key locks, so queue behind them for the locks on all keys. */
 static enum cross_ready wait_for_locks(struct worker *w, struct conn *c, const char **why_out)
 {
     if (c->alone_refused == c->commands) return refuse(ERR_WAIT_NOMEM, why_out);
@@ -122,9 +127,10 @@ enum cross_ready cross__begin(struct worker *w, struct conn *c, uint64_t mask, b
     return CROSS_READY;
 }
 
-/* A reply leaves after the write of what it tells of. If all held shards sleep, their logs are written when they are given back,
- * before anything leaves. A paused shard writes when its pass ends, which may be long after our reply: what concerns several shards
- * waits for the cut, but not what was logged on one, here or by its own thread before. */
+/* Writes a held shard's WAL now if the reply could otherwise overtake it. If all held shards
+ * sleep, their WALs are written when they are given back, before any reply leaves. But a paused
+ * shard writes only when its own iteration ends, which may be long after our reply. The cut
+ * covers multi-shard transactions, but not records logged on that shard alone. */
 static void write_log(const struct worker *w, struct shard *s)
 {
     if (w->hold.paused != 0 && s != &w->shard && shard_gate(s) == 0) shard_pass_end(s);

@@ -1,4 +1,5 @@
-/* Where a request runs: here, on the one shard that owns its keys, or in parts on several. */
+/* Runs a worker's batch, and decides where each request runs: on this shard, on the one shard
+ * that owns its keys, or on several. The command's spread (enum cmd_spread) selects the way. */
 #include "node/dispatch/dispatch.h"
 
 #include <stdio.h>
@@ -85,7 +86,7 @@ void dispatch__run_there(struct worker *w, struct conn *c, struct request *rq, u
     message__send_request(w, shard, rq, c, pend, 0);
 }
 
-/* In place, on a shard that sleeps. */
+/* Runs a request on a borrowed shard. */
 HOT_INLINE void run_borrowed(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
 {
     struct shard *owner = borrow__core(w, shard);
@@ -99,7 +100,8 @@ HOT_INLINE void run_borrowed(struct worker *w, struct conn *c, struct request *r
     borrow__reply_end(w, c, owner, &reply, start);
 }
 
-/* A command of this length pays for a wake, and would keep two threads from their clients. */
+/* A command that takes this long on average is worth a wakeup. Borrowing would keep two threads
+ * from their clients. */
 #define SLOW_COMMAND_NS 10000u
 
 bool dispatch__borrows(struct worker *w, const struct request *rq, uint32_t shard)
@@ -135,12 +137,13 @@ static bool reads_any_key(const struct request *rq)
     return rq->spec->any_key != NULL && rq->spec->any_key(rq->argv, rq->argc);
 }
 
-/* True and *shard_out if all keys lie on one shard: keys found by their specs (numkeys, keywords). */
+/* Finds the keys by their key specifications. Returns true, with *shard_out set, if they are all
+ * on one shard. */
 static bool one_shard_of_specs(struct worker *w, struct request *rq, uint32_t *shard_out)
 {
     uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
     uint32_t n = spec_key_positions(rq->spec, rq->argv, rq->argc, at);
-    *shard_out = w->index; /* no keys, or an error that the command replies */
+    *shard_out = w->index; /* Without keys, or with bad arguments, the command runs here. */
     if (n == 0) return true;
     rq->key = db_key(rq->key.db, rq->argv[at[0]]);
     if (reads_any_key(rq) && w->shard.count > 1) return false;
@@ -154,7 +157,8 @@ static bool one_shard_of_many(struct worker *w, struct request *rq, uint32_t *sh
 {
     const struct cmd_spec *spec = rq->spec;
     if (unlikely(links_shards(spec, rq->argv, rq->argc, &w->args) != 0)) return false;
-    /* `keys` says all, unless some are found by their number (ZUNIONSTORE names its first only). */
+    /* `keys` describes all keys unless they are movable. For ZUNIONSTORE it covers only the
+     * first. */
     if (spec->keys.first <= 0 || unlikely(spec->flags & CMD_MOVABLE_KEYS))
         return one_shard_of_specs(w, rq, shard_out);
     if (w->shard.count == 1) return true;
@@ -165,7 +169,7 @@ static bool one_shard_of_many(struct worker *w, struct request *rq, uint32_t *sh
     return true;
 }
 
-/* All keys of a request that runs on one shard. */
+/* Returns true, with *shard_out set, if all keys of the request are on one shard. */
 HOT_INLINE bool one_shard(struct worker *w, struct request *rq, uint32_t *shard_out)
 {
     const struct cmd_spec *spec = rq->spec;
@@ -188,7 +192,7 @@ uint64_t dispatch__shards_of(struct worker *w, const struct request *rq)
     return mask;
 }
 
-/* RANDOMKEY: a shard drawn by its number of keys, which may change meanwhile. */
+/* For RANDOMKEY. The key counts are read without synchronization and may change meanwhile. */
 uint32_t dispatch__shard_by_keys(struct worker *w, uint8_t db)
 {
     uint64_t total = 0;
@@ -236,12 +240,14 @@ void dispatch__call(struct worker *w, struct conn *c, const struct request *rq, 
 
 static void run_conn(struct worker *w, struct conn *c, struct request *rq)
 {
-    if (c->pends_count > 0) { /* settings, MULTI, SELECT …: after all that came before */
+    /* A connection command, such as SELECT, runs only after all earlier requests are answered. */
+    if (c->pends_count > 0) {
         dispatch__stall(w, c, CONN_WAIT_ORDER);
         return;
     }
     bool exec = rq->spec->run_conn == multi__exec;
-    if (!exec && !(rq->spec->flags & CMD_FAST)) borrow__give_back(w); /* it may take long */
+    /* A slow command must not keep other shards borrowed. */
+    if (!exec && !(rq->spec->flags & CMD_FAST)) borrow__give_back(w);
     if (unlikely(exec) ? !multi__prepare_exec(w, c) : backpressure__must_wait(w, c)) return;
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
@@ -250,11 +256,11 @@ static void run_conn(struct worker *w, struct conn *c, struct request *rq)
     if (reply.errored)
         shard_count_error(&w->shard, reply.out->data + start, reply.out->len - start);
     if (w->shard.waits && c->gate_lsn < shard_gate(&w->shard)) c->gate_lsn = shard_gate(&w->shard);
-    /* worker_everywhere() may have opened a place for the reply; then nothing was written here. */
+    /* If the command called worker_everywhere(), it has a placeholder and wrote nothing here. */
     if (!(c->flags & CONN_CLOSING)) conn_reply_end(c, &reply, start);
 }
 
-/* True: it waits for a transaction of its own connection. */
+/* If the request shares a key with one of c's transactions in flight, stalls c and returns true. */
 static bool held_back(struct worker *w, struct conn *c, const struct request *rq)
 {
     if (likely(c->txns == 0) || !multishard__holds_back(w, c, rq)) return false;
@@ -262,13 +268,18 @@ static bool held_back(struct worker *w, struct conn *c, const struct request *rq
     return true;
 }
 
-/* ---- pipeline-order strict: what a connection asks runs as on a single shard, nothing before all that it asked earlier.
- * Requests for one shard run there in their order, and reads over several end in theirs (gather.c); everything else waits
- * for the answers to those before it. What was parsed behind a request that waits is parsed again, so a connection that had
- * to wait is parsed in steps: each ends with the first request that will have to, if other shards work. What that one reads
- * is in the cache then when it comes again. */
+/* ---- pipeline-order strict
+ *
+ * A connection's requests must take effect in order, as on a single shard. Requests for one
+ * shard run there in order, and optimistic reads finish in order (gather.c). Any other request
+ * waits until those before it have run.
+ *
+ * Requests parsed after a waiting one have to be parsed again. To limit that waste, a connection
+ * that has had to wait is parsed in steps. Each step ends with the first request that will have
+ * to wait if the other shards are busy. That request's data is then already in the CPU cache
+ * when it is retried. */
 
-/* Where it runs alone: a shard, or PENDS_MIXED. */
+/* Returns the one shard on which the request runs, or PENDS_MIXED. */
 static uint8_t kind_of(struct worker *w, struct request *rq)
 {
     uint32_t shard;
@@ -305,7 +316,7 @@ static uint8_t kind_of_pends(const struct conn *c)
     return c->pends_count == c->gathers_count ? PENDS_GATHERS : c->pends_shard;
 }
 
-/* May it be under way beside what is of that kind? */
+/* True if the request may be in flight together with requests of that enum pends_kind. */
 static bool may_join(struct worker *w, struct request *rq, uint8_t kind)
 {
     if (kind == PENDS_GATHERS) return gather__may(rq);
@@ -332,11 +343,12 @@ bool dispatch_ends_step(struct worker *w, struct conn *c, struct request *rq)
 {
     if (rq->spec == NULL) return false;
     if (c->step_kind != PENDS_NONE) {
-        c->steps = may_join(w, rq, c->step_kind); /* else it is to be seen whether it waits */
+        /* If it cannot join, the step ends, and running it will show whether it has to wait. */
+        c->steps = may_join(w, rq, c->step_kind);
         return !c->steps;
     }
     uint8_t kind = kind_of(w, rq);
-    /* What runs here is over when the next one's turn comes. */
+    /* A request on this shard finishes before the next one starts, so it sets no kind. */
     if (kind != w->index)
         c->step_kind = gather__may(rq)           ? PENDS_GATHERS
                        : write_batch__may(w, rq) ? PENDS_TOGETHER
@@ -344,7 +356,8 @@ bool dispatch_ends_step(struct worker *w, struct conn *c, struct request *rq)
     return false;
 }
 
-/* A read of one key that is not answered at once: those behind it need not wait for it if they go together. */
+/* Runs a single-key read that cannot be answered at once as an optimistic read, so that the
+ * reads after it need not wait. Returns true if it did. */
 static bool glances(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
 {
     if (!config.strict_order || !gather__may(rq)) return false;
@@ -417,7 +430,7 @@ static void place(struct worker *w, struct conn *c, struct request *rq)
         if (!held_back(w, c, rq)) run_on(w, c, rq, 0);
         return;
     case SPREAD_ANY:
-        if (unlikely(c->pends_count > 0)) /* what came before changes the numbers of keys */
+        if (unlikely(c->pends_count > 0)) /* Earlier requests may change the key counts. */
             dispatch__stall(w, c, CONN_WAIT_ORDER);
         else
             run_on(w, c, rq, dispatch__shard_by_keys(w, c->session.db));
@@ -425,7 +438,7 @@ static void place(struct worker *w, struct conn *c, struct request *rq)
     }
 }
 
-/* A request between MULTI or TXN BEGIN and its end. */
+/* Handles a request inside MULTI or TXN. */
 static void run_in_multi(struct worker *w, struct queued *q)
 {
     struct conn *c = q->conn;
@@ -442,7 +455,8 @@ static void run_in_multi(struct worker *w, struct queued *q)
     if (c->flags & CONN_TXN) {
         if (admit_passes(ADMIT_TXN, c, &q->rq)) place(w, c, &q->rq);
     } else if (!admit__request(w, c, &q->rq)) {
-        if (c->skip_batch != w->batch_id) multi__abort(c); /* else it comes again */
+        /* A stalled request was not refused. It is parsed again later. */
+        if (c->skip_batch != w->batch_id) multi__abort(c);
     } else if (spec->flags & CMD_AT_ONCE)
         place(w, c, &q->rq);
     else
@@ -455,7 +469,8 @@ static void run_in_multi(struct worker *w, struct queued *q)
     c->consumed = q->end;
 }
 
-/* Protocol errors, and output beyond its bounds; true: nothing is to be run. */
+/* Handles protocol errors and output over its allowance. Returns true if the request must not
+ * run now. */
 HOT_INLINE bool may_not_run(struct worker *w, struct queued *q)
 {
     struct conn *c = q->conn;
@@ -466,11 +481,12 @@ HOT_INLINE bool may_not_run(struct worker *w, struct queued *q)
         conn_close_after_reply(c);
         return true;
     }
-    /* What one pass may answer is not bounded by what it takes: of 512 GETs of a megabyte each it runs one. */
+    /* Small requests can have huge replies. Of 512 GETs of a megabyte each, one runs per
+     * iteration. */
     if (unlikely(conn_output_bytes(c) > c->output_fits)) {
         if (conn__look_at_memory(c))
-            c->skip_batch =
-                w->batch_id; /* others are served meanwhile; it goes on in the next pass */
+            /* Serve other clients first, and continue in the next iteration. */
+            c->skip_batch = w->batch_id;
         else
             dispatch__stall(w, c, CONN_WAIT_OUTPUT);
         return true;
@@ -484,7 +500,9 @@ HOT_INLINE void run_queued_conn(struct worker *w, struct queued *q)
     const uint32_t stops = CONN_CLOSING | CONN_CLOSE_AFTER_REPLY | CONN_WAIT_KEYS | CONN_WAIT_ORDER;
     if (unlikely((c->flags & (stops | CONN_MULTI | CONN_TXN)) || c->skip_batch == w->batch_id)) {
         if ((c->flags & stops) || c->skip_batch == w->batch_id) {
-            c->skip_batch = w->batch_id; /* it may wait no more before the batch ends */
+            /* Its wait may end before the batch does, but its later requests must still be
+             * skipped. */
+            c->skip_batch = w->batch_id;
             return;
         }
         if (q->rq.argc > 0) {
@@ -504,11 +522,12 @@ HOT_INLINE void run_queued_conn(struct worker *w, struct queued *q)
         if (q->rq.spec != NULL) c->last_spec = q->rq.spec;
         if (likely(admit__request(w, c, &q->rq))) {
             if (likely(q->rq.spec->spread == SPREAD_KEY && c->unran == 0))
-                place_by_keys(w, c, &q->rq); /* as place() would, without its frame */
+                place_by_keys(w, c, &q->rq); /* A shortcut that saves the call of place(). */
             else
                 place(w, c, &q->rq);
         }
-        if (unlikely(c->skip_batch == w->batch_id)) { /* stalled: it runs when it is its turn */
+        /* Stalled: the request is parsed again later. */
+        if (unlikely(c->skip_batch == w->batch_id)) {
             c->commands--;
             return;
         }
@@ -517,7 +536,7 @@ HOT_INLINE void run_queued_conn(struct worker *w, struct queued *q)
     c->consumed = q->end;
 }
 
-/* ---- requests of peers */
+/* ---- requests from other workers */
 
 void dispatch__run_peer(struct worker *w, struct queued *q)
 {
@@ -539,8 +558,9 @@ void dispatch__run_peer(struct worker *w, struct queued *q)
     }
 }
 
-/* Short requests may log much (COPY, scripts), so the log can fall behind within one batch. The first request of each
- * connection runs all the same, so that a pipeline of such writes cannot starve other clients. */
+/* True if a peer's write should be sent back because the WAL has fallen behind within this
+ * batch. Short requests such as COPY or scripts may log much. Each connection's first request
+ * still runs, so that a pipeline of such writes cannot starve other clients. */
 static bool outruns_log(const struct worker *w, const struct queued *q)
 {
     if (likely(!w->shard.gated) || !(q->rq.spec->flags & MAY_WRITE) || q == w->batch) return false;
@@ -587,7 +607,8 @@ void dispatch_run(struct worker *w)
                 run_queued_peer(w, &q[i]);
         }
     }
-    /* It may be gone by the next pass. What runs outside of a batch says whose it is. */
+    /* The connection may be freed by the next iteration. Code outside a batch sets `running`
+     * itself. */
     w->running = w->in_turn = NULL;
     borrow__give_back(w);
     assert_slow(!w->hold.on && !w->script.widened);

@@ -1,5 +1,6 @@
-/* node/dispatch/dispatch_priv.h: what the files of this folder share: the messages between workers, and how the
- * answers of several shards become one reply. */
+/* node/dispatch/dispatch_priv.h: what the files of this folder share: the messages between
+ * workers, and the merging of several shards' answers into one reply. An answer goes from one
+ * worker to another, and a reply goes to a client. */
 #ifndef MOON_NODE_DISPATCH_DISPATCH_PRIV_H
 #define MOON_NODE_DISPATCH_DISPATCH_PRIV_H
 
@@ -13,30 +14,35 @@ enum msg_kind {
     MSG_BLOCK,
     MSG_EVERYWHERE,
     MSG_TXN,
-    MSG_GATHER, /* a request; but first its keys' hashes and slots (gather.c) */
+    /* A part of an optimistic read. The keys' hashes and slots precede the keys (gather.c). */
+    MSG_GATHER,
     MSG_EXEC,
     MSG_WATCH,
     MSG_UNWATCH,
-    MSG_PROBE, /* nothing: answered when the log of the shard is not behind */
+    MSG_PROBE, /* An empty request, which the shard answers once its WAL has caught up. */
 };
 
-struct
-    msg_request { /* then: uint32_t lengths[argc], the arguments' bytes; or (MSG_BLOCK) in block */
+/* A request to another worker. It is followed by uint32_t lengths[argc] and the arguments'
+ * bytes. For MSG_BLOCK, those are in `block` instead. */
+struct msg_request {
     uint8_t kind, db, proto, access;
     uint32_t argc;
     uint32_t conn_index, pend, part;
     uint32_t wire_bytes;
     uint64_t conn_id;
-    uint64_t hash; /* MSG_EXEC: bytes used of the block; MSG_WATCH, MSG_UNWATCH: the watcher */
+    /* The first key's hash. For MSG_EXEC, the bytes used in `block`; for MSG_WATCH and
+     * MSG_UNWATCH, the watcher. */
+    uint64_t hash;
     const struct cmd_spec *spec;
     void *block;
     size_t block_bytes;
     uint16_t slot, user;
-    uint32_t round; /* conn.round: the first of a new one ends the giving back */
+    /* The sender's conn.round. A new round ends the sending back of requests (answer.c). */
+    uint32_t round;
     union {
-        uint64_t taken; /* bytes of this shard's counted answers that the connection has */
+        uint64_t taken; /* Bytes of this shard's large answers that the connection has received. */
         struct everywhere *everywhere;
-        struct tx_part *tx_part; /* MSG_TXN, which has no more than that */
+        struct tx_part *tx_part; /* For MSG_TXN, which uses no other field. */
     };
 };
 enum answer_kind {
@@ -45,68 +51,71 @@ enum answer_kind {
     ANSWER_EVERYWHERE,
     ANSWER_TXN,
     ANSWER_GATHER,
-    ANSWER_SERVED, /* only while held: block.c sends it */
-    ANSWER_PUSHES, /* likewise: push.c */
-    ANSWER_RAN,    /* it has run; its answer waits for the log and comes by itself */
+    ANSWER_SERVED, /* Only in a held_answer: an answer to a blocked client, which block.c sends. */
+    ANSWER_PUSHES, /* Only in a held_answer: push messages, which push.c sends. */
+    ANSWER_RAN,    /* The request has run. Its answer waits for the WAL and follows separately. */
 };
 struct msg_answer {
     uint64_t conn_id;
     uint32_t conn_index, pend, part;
     uint8_t kind;
-    size_t len;     /* of the reply's bytes that follow, or of block */
-    uint8_t *block; /* replies over ANSWER_INLINE_MAX, a request given back; freed by the asker */
+    size_t len; /* Length of the reply, which follows this struct or is in `block`. */
+    /* A reply too large for the ring, or a request that is sent back. The receiver frees it. */
+    uint8_t *block;
     size_t block_bytes;
     union {
-        uint64_t counted; /* what it adds to conn.far_bytes */
+        uint64_t counted; /* Bytes to add to conn.far_bytes. */
         struct everywhere *everywhere;
         struct blocked *served;
         struct push *pushes;
-        struct multishard *txn; /* its part of shard `part` */
+        struct multishard *txn; /* The transaction whose part on shard `part` is done. */
     };
 };
-struct returned { /* a request given back to its connection without being run */
+struct returned { /* A request that a shard sent back to its connection without running it. */
     struct returned *next;
     uint32_t shard;
     uint32_t inline_bytes;
-    struct msg_request m; /* then the arguments (inline_bytes), or they are in m.block */
+    struct msg_request m; /* The arguments follow in inline_bytes, or are in m.block. */
 };
-struct held_answer { /* waits in the answering worker until the log is durable up to lsn */
+/* An answer that waits on the answering worker until its WAL is safe up to lsn. */
+struct held_answer {
     struct held_answer *next;
     uint64_t lsn;
     uint32_t to;
-    struct msg_answer answer; /* with a block, or of a transaction's part */
+    struct msg_answer answer; /* Any reply bytes are in answer.block. */
 };
 struct everywhere {
-    struct everywhere *next; /* of those that wait for room */
+    struct everywhere *next; /* Links the calls that wait for mailbox space. */
     everywhere_part *part;
-    ask_begin *begin; /* or this, on one worker */
+    ask_begin *begin; /* Set instead of `part` by worker_ask() and worker_ask_all(). */
     uint32_t asker;
     everywhere_join *join;
     void *arg;
     const struct cmd_spec *spec;
     uint64_t conn_id;
     uint32_t conn_index, pend, left, count;
-    bool in_exec; /* the joined reply is an element of the EXEC at pend */
+    bool in_exec; /* The joined reply is an element of the EXEC reply at placeholder `pend`. */
     uint32_t element;
-    atomic_bool unknown; /* a log failed for which an answer waited */
-    /* Time that workers have spent on it after its command returned; and that command, if it is counted at the end. */
+    atomic_bool unknown; /* An answer waited for a WAL that failed. */
+    /* `ticks` is the time that workers have spent after the command returned. `call` is a copy
+     * of that command, if it is counted only at the end. */
     _Atomic uint64_t ticks;
     struct open_call *call;
     struct buf out[SHARDS_MAX];
 };
-/* How the answers of several shards become one. */
+/* Collects the answers of several shards, to merge them into one reply. */
 struct merge {
     enum cmd_spread spread;
     uint32_t shards, left, elements;
     uint8_t proto;
-    uint8_t *shard_of; /* SPREAD_GATHER: element → shard */
-    struct scan *scan; /* SPREAD_CURSOR: instead of parts (scan.c) */
-    struct buf part[]; /* by shard */
+    uint8_t *shard_of; /* For SPREAD_GATHER: the shard of each element. */
+    struct scan *scan; /* For SPREAD_CURSOR: the state that replaces `part` (scan.c). */
+    struct buf part[]; /* The answer of each shard. */
 };
 
 struct multishard;
 
-/* NULL: that connection of w has closed. */
+/* Looks up a connection of w by index and id. Returns NULL if it has closed. */
 static inline struct conn *dispatch__conn(const struct worker *w, uint32_t index, uint64_t id)
 {
     struct conn *c = index < w->conns_cap ? w->conns[index] : NULL;
@@ -115,22 +124,25 @@ static inline struct conn *dispatch__conn(const struct worker *w, uint32_t index
 
 /* ---- merge.c */
 void merge__reply(const struct merge *m, struct reply *reply);
-/* Its elements are whole replies. */
+/* Like merge__reply(), when each element is the whole reply of its own command. */
 void merge__replies(const struct merge *m, struct reply *reply);
 struct merge *merge__new(enum cmd_spread spread, uint32_t shards, uint32_t elements, uint8_t proto);
-/* The same of parts that lie elsewhere, by shard. */
+/* Like struct merge, with views of answers that are stored elsewhere. */
 struct merge_parts {
     enum cmd_spread spread;
     uint32_t shards, elements;
     const uint8_t *shard_of;
     const struct bytes *part;
-    size_t *at; /* SPREAD_GATHER: where its next element begins in each; 0: the first */
+    /* For SPREAD_GATHER: the offset of the next element in each part, or 0 before the first. */
+    size_t *at;
 };
 void merge__views(const struct merge_parts *m, struct reply *reply);
-size_t merge__skip_element(const struct bytes *part, size_t at); /* where the next begins */
-/* Of a part with one reply behind the other; if its log failed, with one error for all. */
+/* Returns the offset of the element after the one at `at`. */
+size_t merge__skip_element(const struct bytes *part, size_t at);
+/* Returns the next of a part's consecutive replies. If the shard's WAL failed, the part is one
+ * error, which is returned for every reply. */
 struct bytes merge__next_reply(const struct bytes *part, size_t *at);
-/* One part is here; the last one writes the reply and frees the merge. */
+/* Stores one shard's answer. The last one writes the reply and frees the merge. */
 void merge__part(struct conn *c, uint32_t number, struct merge *m, uint32_t part,
                  struct bytes wire);
 
@@ -138,132 +150,150 @@ void merge__part(struct conn *c, uint32_t number, struct merge *m, uint32_t part
 void scan__start(struct worker *w, struct conn *c, struct request *rq);
 void scan__part(struct conn *c, uint32_t number, struct merge *m, struct bytes wire);
 void scan__free(struct scan *s);
-/* On held shards; from that one on. */
+/* Runs SCAN on held shards, starting at `shard`. */
 void scan__run_all(struct cross *cross, const struct request *rq, uint32_t shard,
                    struct reply *reply);
 
 /* ---- messages.c */
 size_t message__args_bytes(const struct bytes *argv, uint32_t argc);
 void message__write_args(uint8_t *to, const struct bytes *argv, uint32_t argc);
-void message__read_args(const uint8_t *from, struct bytes *argv, uint32_t argc); /* as views */
-/* A message that will be answered, for which there is room: fills in whose it is, and its place. */
-void message__push(struct worker *w, struct peer *p, size_t bytes); /* what was reserved for p */
-uint64_t message__senders(struct worker *w); /* bits: the peers that may have sent something */
+/* The arguments point into `from`. */
+void message__read_args(const uint8_t *from, struct bytes *argv, uint32_t argc);
+/* Queues the message that was reserved in p's request ring. */
+void message__push(struct worker *w, struct peer *p, size_t bytes);
+/* Returns the mask of the peers that may have sent something. */
+uint64_t message__senders(struct worker *w);
+/* Sends a message that will be answered, and creates its reply placeholder. It fills in the
+ * sender's fields. The caller has checked for space. */
 void message__send(struct conn *c, uint32_t to, struct msg_request *m);
-/* The same of several for one place (m->pend). */
+/* Like message__send(), for one of several messages that share the placeholder m->pend. */
 void message__send_part(struct conn *c, uint32_t to, struct msg_request *m);
-/* A whole request, for which there is room (backpressure.h). */
+/* Sends a whole request. The caller has checked for space (backpressure.h). */
 void message__send_request(struct worker *w, uint32_t to, const struct request *rq, struct conn *c,
                            uint32_t pend, uint32_t part);
 
 /* ---- everywhere.c */
-void everywhere__here(struct worker *w, uint32_t from,
-                      struct everywhere *e);                        /* this worker is asked */
-void everywhere__part_done(struct worker *w, struct everywhere *e); /* one more part is done */
+/* Runs this worker's share of a call from worker `from`. */
+void everywhere__here(struct worker *w, uint32_t from, struct everywhere *e);
+/* Counts one answer. The last one runs the join. */
+void everywhere__part_done(struct worker *w, struct everywhere *e);
 
-/* Around the run of a command about the connection. True: it has asked workers that have not answered yet, and is counted when
- * they have, with their time and that of its join. */
+/* These two bracket the run of a connection command. The second returns true if the command
+ * still waits for workers' answers. It is then counted when they have arrived, including their
+ * time and that of its join. */
 void everywhere__call_begins(struct worker *w);
 bool everywhere__call_goes_on(struct worker *w, const struct request *rq, uint64_t ticks);
 
 /* ---- prefetch.c */
-/* Requests whose lines are brought near together. A shard keeps some twenty misses in flight, and a prefetch
- * that has to wait for its page walk or for a free place holds up all behind it: groups of 16 cost 10 to 15 %
- * less than groups of 32 or than loading ahead one by one while others run. */
+/* Requests that are prefetched together. A core keeps about twenty cache misses in flight, and a
+ * prefetch that waits for a page walk or a free buffer stalls those behind it. Groups of 16 cost
+ * 10 to 15 % less than groups of 32, or than prefetching one by one while other requests run. */
 #define PREFETCH_GROUP 16u
 void prefetch__group(struct worker *w, const struct queued *q, uint32_t n);
 
 /* ---- dispatch.c */
 uint32_t dispatch__shard_of_cursor(const struct worker *w, const struct request *rq);
-uint32_t dispatch__shard_by_keys(struct worker *w,
-                                 uint8_t db); /* one that has some, drawn by their number */
+/* Picks a random shard, weighted by its number of keys in db. */
+uint32_t dispatch__shard_by_keys(struct worker *w, uint8_t db);
 /* Sends a request of c to the shard of its keys. */
 void dispatch__run_there(struct worker *w, struct conn *c, struct request *rq, uint32_t shard);
-/* Borrows a shard for a request, unless its own thread had better run it. */
+/* Borrows a shard for a request, unless the command is slow enough to be better left to the
+ * shard's own thread. */
 MUST_CHECK bool dispatch__borrows(struct worker *w, const struct request *rq, uint32_t shard);
 void dispatch__run_peer(struct worker *w, struct queued *q);
-/* So many requests of the batch, q the first, are seen to as one: nothing of the others is left in it. */
+/* Marks `calls` requests of the batch, starting at q, as handled together. All but the first
+ * become empty entries. */
 void dispatch__take_along(struct conn *c, struct queued *q, uint32_t calls);
-/* A command about the connection: runs and counts it. */
+/* Runs and counts a connection command. */
 void dispatch__call(struct worker *w, struct conn *c, const struct request *rq,
                     struct reply *reply);
-/* Adds such a command to the statistics, the slow log and the latency monitor. */
+/* Adds a connection command to the statistics, the slow log and the latency monitor. */
 void dispatch__count_call(struct worker *w, const struct request *rq, uint64_t ticks,
                           uint64_t reply_bytes);
-/* A reply that shard_run() made for c. */
+/* Finishes a reply that shard_run() wrote for c. */
 void dispatch__reply_end(struct worker *w, struct conn *c, const struct reply *reply, size_t start);
 #define ERR_WAIT_NOMEM "OOM no memory for waiting"
 
 /* ---- merge.c */
-/* All parts are there: writes the reply, frees the merge. */
+/* Writes the reply and frees the merge. All parts must have arrived. */
 void merge__finish(struct merge *m, struct reply *reply);
 
 /* ---- cross.c */
 void cross__dispatch(struct worker *w, struct conn *c, struct request *rq, uint64_t shards);
-/* READY: the shards are held, w->cross is begun, and cross__end() must come soon. WAITS: c is stalled, or has closed. REFUSED:
- * *why_out is an error reply. */
+/* The result of cross__begin(). With CROSS_READY the shards are held and w->cross has begun;
+ * call cross__end() soon. With CROSS_WAITS, c is stalled or has closed. With CROSS_REFUSED,
+ * *why_out is the error to reply. */
 enum cross_ready { CROSS_READY, CROSS_WAITS, CROSS_REFUSED };
 enum cross_ready cross__begin(struct worker *w, struct conn *c, uint64_t mask, bool writes,
                               const char **why_out);
-/* Ends the hold. `shards` are those that a reply depends on: *gate_out gets the positions that it has to wait for. */
+/* cross__end() ends the hold. `shards` are those that the reply depends on, and *gate_out gets
+ * the WAL positions that it must wait for. */
 struct gate;
 void cross__end(struct worker *w, uint64_t shards, struct gate *gate_out);
-/* The same for a reply that is made while the hold goes on. */
+/* Computes the gate as cross__end() does, but keeps the hold. */
 void cross__hold(struct worker *w, uint64_t shards, struct gate *gate_out);
-/* The same for a reply of c that was begun: answers it, at once or when it may leave. */
+/* Ends the hold and finishes c's reply, which leaves once the WALs allow it. */
 void cross__reply(struct worker *w, struct conn *c, struct reply *reply, size_t start);
-/* Around the commands of one transaction in the logs. */
+/* These two bracket the commands that form one transaction in the WALs. */
 void cross__tx_begin(struct worker *w, bool scripts);
 void cross__tx_end(struct worker *w);
-/* Serves keys of this shard that were kept until those shards are held too. False: they cannot be had now. */
+/* Holds those shards, and serves this shard's blocking moves that waited for them. Returns false
+ * if they cannot be held now. */
 bool cross__serve_kept(struct worker *w, uint64_t shards);
-/* In the middle of a script that has run on home alone so far. */
+/* Begins a cross-shard run in the middle of a script that has so far used only `home`. */
 void cross__begin_inside(struct worker *w, struct shard *home);
 
 /* ---- script.c */
-/* Runs a script of c where its declared keys are, or sends it there. */
+/* Runs a script of c on the shards of its declared keys, or sends it there. */
 void script__place(struct worker *w, struct conn *c, struct request *rq);
 void script__run_peer(struct worker *w, const struct request *rq, struct reply *reply);
-/* The right to roam, for a script that cannot run twice. Both are called between two commands, and others may work on w's shard
- * meanwhile. False: it was not free within some tens of µs. */
+/* These two take the right to roam in advance, for a script that cannot be restarted. Call them
+ * between two commands; other threads may work on w's shard meanwhile. The second gives up and
+ * returns false after some tens of microseconds. */
 void script__take_right(struct worker *w);
 MUST_CHECK bool script__take_right_soon(struct worker *w);
-void script__drop_right(struct worker *w); /* if w has it */
-/* After scripts that began on w's own shard. True: they took others, and the reply waits for shard_gate() of w's. */
+void script__drop_right(struct worker *w); /* Does nothing unless w has the right. */
+/* Call it after scripts that began on w's own shard. Returns true if they took other shards; the
+ * reply must then wait for shard_gate() of w's shard. */
 bool script__end_here(struct worker *w);
 
 /* ---- multi.c */
-void multi__queue(struct conn *c, const struct request *rq); /* it was admitted */
-void multi__abort(struct conn *c);                           /* it was not */
-bool multi__writes(const struct conn *c);                    /* one of the queued commands does */
+/* Queues a command that was admitted. */
+void multi__queue(struct conn *c, const struct request *rq);
+void multi__abort(struct conn *c);        /* A command was refused, so EXEC will fail. */
+bool multi__writes(const struct conn *c); /* True if a queued command may write. */
 void multi__exec(struct call *call);
-/* Before multi__exec(): takes the shards of the transaction if it runs in place. False: c waits, or was refused. */
+/* Call it before multi__exec(). It holds the transaction's shards if EXEC is to run on this
+ * thread. Returns false if c must wait or was refused. */
 bool multi__prepare_exec(struct worker *w, struct conn *c);
-/* An EXEC that cannot even be looked at ends the transaction all the same. */
+/* Refuses an EXEC that was not admitted, which still ends the transaction. */
 void multi__refuse_exec(struct conn *c, const char *why);
 void multi__take_exec(struct worker *w, uint32_t from, const struct msg_request *r);
 void multi__take_watch(struct worker *w, uint32_t from, const struct msg_request *r);
-/* The shard has answered: the reply, or its parts. */
+/* Receives the reply of an EXEC's data commands, and then runs its connection commands. */
 void multi__join(struct conn *c, uint32_t number, struct bytes wire);
-/* worker_everywhere() inside an EXEC: one more part is due; and it is there. */
+/* For worker_everywhere() inside an EXEC. The first function announces that an element of the
+ * reply comes later, and the second delivers it. */
 void multi__element_due(struct conn *c);
 void multi__element(struct conn *c, uint32_t number, uint32_t element, struct bytes wire);
 
 /* ---- answer.c */
-/* The block of a request of a peer is done with: its sender may send the next. */
+/* Credits a large request's block back to its sender, which may then send the next. */
 void answer__took_block(struct worker *w, const struct queued *q);
-/* True: too much is on its way to the connection that asks; the request went back to it. */
+/* If too many answer bytes are in flight to the request's connection, sends the request back and
+ * returns true. */
 bool answer__gave_back(struct worker *w, const struct queued *q);
-/* Gives the request back to its connection, and all later ones of its round: they are sent again. */
+/* Sends the request back, and all later ones of the same round. Their connection resends them. */
 void answer__give_back_round(struct worker *w, const struct queued *q);
-/* Are requests of that round given back? */
+/* True if that connection's requests of that round are being sent back. */
 bool answer__gives_back(const struct worker *w, uint32_t from, uint32_t conn_index,
                         uint64_t conn_id, uint32_t round);
-/* A part of a transaction has come to its end here: when the log is durable up to lsn. */
+/* Tells the coordinator that a transaction's part is done, once this shard's WAL is safe up to
+ * lsn. */
 void answer__part(struct worker *w, uint32_t to, struct multishard *t, uint64_t lsn);
-/* The reply to a request of a peer: now, or (gated) when the log is durable. Empties `out`. */
+/* Sends the answer to a peer's request, at once or when the WAL is safe. Empties `out`. */
 void answer__send(struct worker *w, const struct queued *q, struct buf *out);
-/* True: the answer of somebody who waited here is held: it may not be told yet. */
+/* Holds the answer to a blocked client if it must wait for the WAL, and then returns true. */
 MUST_CHECK bool answer__hold_served(struct worker *w, uint32_t to, struct blocked *b);
 void answer__push(struct worker *w, uint32_t to, const struct msg_answer *a, struct bytes wire);
 

@@ -1,19 +1,24 @@
-/* A command about connections or settings that asks all workers, or one: worker_everywhere(), worker_ask() (worker.h). The
- * question is one record, which travels by address; each worker writes into its own field, and the last answer joins them. */
+/* Connection commands that ask one worker or all of them: worker_everywhere(), worker_ask() and
+ * worker_ask_all() (node/worker.h). The call is one struct everywhere, which is passed by
+ * address. Each worker writes to its own output buffer, and the last answer runs the join on the
+ * connection's worker. */
 #include "node/dispatch/backpressure.h"
 #include "node/dispatch/multishard_priv.h"
 
-/* A join may ask all again: the reply is then that of the last question. Room for messages was looked at before the first one,
- * so others may wait for some. */
+/* Per-worker state for a join that asks all workers again; the last join then writes the reply.
+ * Mailbox space was checked only before the first call, so a follow-up call may have to wait for
+ * it. */
 struct again {
-    const struct everywhere *joins; /* whose join runs; NULL: none */
+    const struct everywhere *joins; /* The call whose join is running, or NULL. */
     bool asked;
-    struct everywhere *waits, **tail; /* tail NULL: nothing ever waited */
-    /* The questions that the running command and the running join have left open; NULL: none. */
+    /* Follow-up calls that wait for mailbox space. `tail` is NULL until the first one. */
+    struct everywhere *waits, **tail;
+    /* The unanswered calls that the running command and the running join have started, or NULL. */
     struct everywhere *open, *follows;
 };
 
-/* A copy of a command whose question is open, for the slow log. The views of its arguments follow, then their bytes. */
+/* A copy of a command whose call is unanswered, for the slow log. Its argv follows, and then the
+ * arguments' bytes. */
 struct open_call {
     struct request rq;
     size_t bytes;
@@ -21,7 +26,7 @@ struct open_call {
     struct bytes argv[];
 };
 
-/* ---- the time of a command includes what is done for it after it has returned */
+/* ---- timing: a command's duration includes the work done for it after it has returned */
 
 void everywhere__call_begins(struct worker *w)
 {
@@ -53,7 +58,8 @@ void worker_answer_took(struct everywhere *e, uint64_t ticks)
     atomic_fetch_add_explicit(&e->ticks, ticks, memory_order_relaxed);
 }
 
-/* The join of e has run. If it has asked again, `follows` carries the call on. */
+/* Counts the command after e's join has run. If the join has asked again, `follows` inherits the
+ * command instead. */
 static void count_join(struct worker *w, const struct everywhere *e, struct everywhere *follows,
                        uint64_t ticks, size_t reply_bytes)
 {
@@ -75,7 +81,7 @@ static void count_join(struct worker *w, const struct everywhere *e, struct ever
     mem_free(MEM_REPLY, call, call->bytes);
 }
 
-/* ---- where the connection is */
+/* ---- on the connection's worker */
 
 static struct everywhere *everywhere_new(const struct call *call, everywhere_join *join, void *arg,
                                          uint32_t answers)
@@ -113,7 +119,7 @@ static void send_everywhere(struct worker *w, uint32_t to, struct everywhere *e)
     assert(to != w->index && e->asker == w->index);
     struct peer *p = &w->peers[to];
     struct msg_request *m = mailbox_reserve(p->requests_out, sizeof *m);
-    assert(m != NULL); /* run_conn() looked */
+    assert(m != NULL); /* run_conn() has checked for space. */
     *m = (struct msg_request){.kind = MSG_EVERYWHERE, .everywhere = e};
     message__push(w, p, sizeof *m);
     p->outstanding++;
@@ -156,7 +162,7 @@ void worker_ask(struct call *call, uint32_t to, ask_begin *begin, everywhere_joi
     struct everywhere *e = everywhere_new(call, join, arg, 1);
     e->begin = begin;
     c->flags |= CONN_WAIT_ORDER;
-    w->outstanding++; /* a stop waits for it */
+    w->outstanding++; /* Makes shutdown wait for the answer. */
     if (to == w->index) {
         begin(w, e, arg);
         return;
@@ -251,9 +257,9 @@ void worker_answer(struct worker *w, struct everywhere *e)
     answer__push(w, e->asker, &a, bytes_view(NULL, 0));
 }
 
-/* ---- the answer */
+/* ---- joining the answers */
 
-/* True: the join has asked again. */
+/* Runs the join. Returns true if it has asked again. */
 static bool run_join(struct worker *w, struct everywhere *e, struct call *call)
 {
     struct again *a = part_state(w, again);
@@ -268,7 +274,7 @@ static bool run_join(struct worker *w, struct everywhere *e, struct call *call)
     uint64_t ticks = clock_ticks() - begin_ticks;
     a->joins = NULL;
     if (a->open == e) a->open = NULL;
-    w->shard.ticks = clock_ticks(); /* the next command of this pass is not blamed for it */
+    w->shard.ticks = clock_ticks(); /* Do not charge this time to the next command. */
     count_join(w, e, a->follows, ticks, call->reply->out->len);
     return a->asked;
 }

@@ -1,19 +1,23 @@
-/* node/dispatch/forward.h: what sending requests to other nodes (node/proxy) shares with sending them to other shards. */
+/* node/dispatch/forward.h: the helpers of dispatch that node/proxy also uses, to forward
+ * requests to other nodes. They run on the connection's worker. */
 #ifndef MOON_NODE_DISPATCH_FORWARD_H
 #define MOON_NODE_DISPATCH_FORWARD_H
 
 #include "node/dispatch/dispatch.h"
 
-/* A script is known for what it does when it has run. */
+/* The flags of commands that may write. A script counts, since only running it would tell. */
 #define MAY_WRITE (CMD_WRITE | CMD_MAY_REPLICATE)
-/* Bytes of the first line of an aggregate or a bulk string; the number in it. */
+/* Returns the length of the header line of a RESP aggregate or bulk string, and stores its
+ * number in *count_out. */
 size_t merge__head(struct bytes wire, int64_t *count_out);
-/* The rest of what c has in this batch is not run, nor what runs now: again, when the flag is gone. */
+/* Sets `flag` on c and skips its current and remaining requests in this batch. They are parsed
+ * again once the flag is cleared. */
 void dispatch__stall(struct worker *w, struct conn *c, uint32_t flag);
-/* The end of an error reply that was begun. */
+/* Counts and finishes an error reply that the caller has written. */
 void dispatch__refusal_end(struct conn *c, const struct reply *reply, size_t start);
 void dispatch__reply_error(struct conn *c, const char *error);
-uint64_t dispatch__shards_of(struct worker *w, const struct request *rq); /* of its keys, as bits */
+/* Returns the mask of the shards that the request needs. */
+uint64_t dispatch__shards_of(struct worker *w, const struct request *rq);
 bool multi__is_aborted(const struct conn *c);
 
 #endif

@@ -1,10 +1,11 @@
-/* Held replies of a worker, few: only transactions over several shards make them, and they wait for a write, or
- * under `always` a sync. Each is asked for again when a log it waits for moves (journal_track_watch). */
+/* The replies of a worker that wait for several WALs (gate.h). There are few, and they wait only
+ * for a write, or for a sync under `appendfsync always`. They are checked again whenever one of
+ * those WALs advances (journal_track_watch()). */
 #include "node/dispatch/gate.h"
 
 #include "node/dispatch/dispatch_priv.h"
 
-struct gates { /* of a worker */
+struct gates { /* Per-worker state. */
     struct gated_reply *replies;
 };
 struct gated_reply {
@@ -16,11 +17,12 @@ struct gated_reply {
     uint8_t wire[];
 };
 
-/* The output of a connection from stream position `from` on waits for this gate, and for those of the marks before it. */
+/* A connection's output from stream offset `from` on waits for this gate, and for those of the
+ * earlier marks. */
 struct far_mark {
     struct far_mark *next;
     uint64_t from;
-    uint64_t turn; /* of the event loop: the replies of one share a mark */
+    uint64_t turn; /* The loop iteration that made it. Replies of one iteration share a mark. */
     struct gate gate;
 };
 
@@ -36,7 +38,7 @@ bool gate_holds(const struct worker *w)
     return gates_of(w)->replies != NULL || w->far_gated != NULL;
 }
 
-/* With one shard there is no track: its own log is the cut. */
+/* With one shard there is no tracker, and the cut is that shard's own WAL. */
 static bool reached(const struct worker *w, const struct gate *h, uint32_t shard)
 {
     if (node.track == NULL) return shard_released(&w->shard) >= h->lsn[shard];
@@ -57,7 +59,8 @@ static enum verdict judge(const struct worker *w, const struct gate *h)
     return v;
 }
 
-/* Signs up before the last look, so that no move is missed. */
+/* Checks the gate. If it must wait, subscribes to its WALs and checks again, so that no progress
+ * is missed. */
 static enum verdict watch(struct worker *w, const struct gate *h)
 {
     enum verdict v = judge(w, h);
@@ -66,7 +69,7 @@ static enum verdict watch(struct worker *w, const struct gate *h)
     return judge(w, h);
 }
 
-/* An EXEC with commands about the connection among others goes on with these. */
+/* Fills the placeholder. An EXEC that includes connection commands runs those next. */
 static void answer(struct conn *c, uint32_t place, struct bytes wire)
 {
     assert(conn_pend_at(c, place) != NULL && conn_pend_at(c, place)->parts_left > 0);
@@ -134,7 +137,8 @@ static void drop_marks(struct conn *c)
 static struct far_mark *mark_from(struct conn *c, size_t start)
 {
     struct worker *w = c->worker;
-    if (unlikely(c->far_marks != NULL && c->far_from == FAR_NONE)) drop_marks(c); /* void ones */
+    /* These marks are stale, because their replies have already failed. */
+    if (unlikely(c->far_marks != NULL && c->far_from == FAR_NONE)) drop_marks(c);
     if (c->far_newest != NULL && c->far_newest->turn == w->shard.reactor.turns)
         return c->far_newest;
     struct far_mark *m = mem_alloc(MEM_CONN, sizeof *m);
@@ -159,7 +163,8 @@ void gate_output(struct conn *c, const struct gate *h, size_t start)
         all->lsn[i] = h->lsn[i];
 }
 
-/* `fails`: nothing waits any longer. A mark whose replies have failed with the own log is void. */
+/* Releases c's output as far as its gates allow. With `fails`, output that still waits becomes
+ * errors. Marks are stale if their replies have already failed with this shard's own WAL. */
 static void look_at_marks(struct worker *w, struct conn *c, bool fails)
 {
     assert(c->worker == w && (c->far_from == FAR_NONE || c->far_from >= c->out_begin));

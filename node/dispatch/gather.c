@@ -1,68 +1,74 @@
-/* Reads over several shards (MGET, EXISTS, TOUCH; of small ones about one key, as GET, several of a pipeline). Each shard runs its part when the request comes, nothing is spoken
- * for, and this worker's own part runs when all others have answered. Then the replies are one moment's, if
+/* Optimistic multi-shard reads ("gathers"): MGET, EXISTS, TOUCH, and pipelined single-key reads
+ * such as GET ("glances"). The connection's worker coordinates. Each other shard runs its part
+ * on arrival, without locks, and the coordinator runs its own part last. The result is a
+ * consistent snapshot if:
  *
- *   no key of a part has been changed since that part ran, and no transaction has spoken for one to write it (the
- *   stamps of the other shards say so: shard/exec/stamps.h),
- *   no part met such an intent, or stood behind an earlier command of its connection that waits: it is refused,
- *   and no key lives at the time of its part and not at that of the reply, the latest of all.
+ * - No key has changed or been write-locked since its part ran (shard/exec/stamps.h).
+ * - No part met a write lock, or an earlier command of its connection that waits for locks.
+ * - No key expires between the time of its part and the latest time of all parts.
  *
- * The moment is the one at which the stamps are looked at: whatever changed earlier, and could have been heard of, is
- * seen in them. If not, the request comes again as a transaction (multishard.c), which nothing disturbs. Of one connection they
- * end in their order: those behind one that comes again are looked at when it has ended, so none is older.
+ * The snapshot is that of the moment when the stamps are checked. If validation fails, the read
+ * is retried as a transaction (multishard.c), which always gets through. A connection's reads
+ * finish in order: those after a retried one are validated once it is done, so none shows older
+ * data.
  *
- * Those that a connection sends one behind the other go as one request of all their keys, if their parts are joined by
- * element (MGET, GET). Whether one holds is asked of its own keys, so it comes again alone.
+ * Consecutive MGETs or GETs of a connection travel as one request with all their keys. Each
+ * command is still validated by its own keys, and retried alone.
  *
- *   request   struct msg_request, the keys' hashes, their slots (padded to 8), their lengths, their bytes
- *   answer    struct gather_answer, the part's reply */
+ *   request   struct msg_request, the keys' hashes, slots (padded to 8), lengths and bytes
+ *   answer    struct gather_answer, then the part's reply */
 #include "node/dispatch/admit.h"
 #include "node/dispatch/multishard_priv.h"
 
 struct gather_answer {
-    uint64_t since; /* stamps_begin() */
-    int64_t now_ms; /* its time */
-    int64_t
-        alive_till_ms; /* of its keys that are there the first to expire does then; INT64_MAX: none */
-    uint64_t refused; /* bit i % 64: its key i; all of them: it did not run */
+    uint64_t since; /* The result of stamps_begin(). */
+    int64_t now_ms; /* The time at which the part ran. */
+    /* The earliest expiry among the part's live keys, or INT64_MAX. */
+    int64_t alive_till_ms;
+    /* Bit i % 64 is set if key i was refused. UINT64_MAX means that the part did not run. */
+    uint64_t refused;
 };
 struct gather_part {
-    uint32_t shard, first, count; /* hashes[first …] */
-    uint32_t done, now;           /* of these: of calls that have ended, of those looked at */
-    size_t wire_at;               /* behind the elements of the former */
+    /* The part's keys are `count` entries of gather.hashes, from `first` on. */
+    uint32_t shard, first, count;
+    uint32_t done, now; /* The part's keys in finished calls, and in the calls being validated. */
+    size_t wire_at;     /* Offset in `wire` after the elements of the finished calls. */
     struct gather_answer answer;
-    bool in_ring;      /* so is wire, until the drain of the mailbox ends */
-    struct bytes wire; /* its reply, without what comes before it in … */
-    uint8_t *block;    /* … when it is not in the ring */
+    bool in_ring;      /* `wire` points into the ring, and is valid only until that is released. */
+    struct bytes wire; /* The part's reply, without the struct gather_answer. */
+    uint8_t *block;    /* The heap block that holds `wire`, if it is not in the ring. */
     size_t block_bytes;
 };
-struct gather_call { /* one command of the connection */
+struct gather_call { /* One command of the connection. */
     uint32_t pend, elements;
 };
-struct gather { /* then its parts and what is pointed to, in that order */
+struct gather { /* One allocation: this struct, its parts, and then the arrays that it points to. */
     struct gather *next;
     const struct cmd_spec *spec;
     const struct bytes *argv;
-    uint64_t *hashes; /* by shard */
+    uint64_t *hashes; /* The keys' hashes, grouped by shard. */
     struct gather_call *call;
-    uint32_t *element; /* by shard: which one it is */
-    uint16_t *slots;   /* by shard; then the arguments' bytes */
-    uint8_t *shard_of; /* by element */
+    uint32_t *element; /* For each entry of `hashes`, its index among the keys. */
+    uint16_t *slots;   /* In the order of `hashes`. The arguments' bytes follow. */
+    uint8_t *shard_of; /* The shard of each key, in argument order. */
     size_t bytes;
-    uint32_t elements, wire_bytes, parts, left; /* left: parts that have not answered */
+    /* `left` counts the parts that have not answered. */
+    uint32_t elements, wire_bytes, parts, left;
     uint32_t calls, calls_done, elements_done;
     uint8_t proto, db;
-    uint8_t access;          /* enum exec_access */
-    bool loaded;             /* the keys of the own part */
-    bool one_by_one;         /* together they did not hold */
-    struct gather_part *own; /* this shard's; NULL: it has none */
+    uint8_t access;          /* Bits of enum exec_access. */
+    bool loaded;             /* The keys of our own part are prefetched. */
+    bool one_by_one;         /* Validating the calls together failed, so each is validated alone. */
+    struct gather_part *own; /* This shard's part, or NULL. */
     struct gather_part part[];
 };
 
-/* Enough to look through, for a command that may share a key with them. */
+/* With more keys in flight, gather__has_key() assumes a match instead of searching. */
 #define OPEN_KEYS_MAX 1024u
-/* Of calls that go together: no part takes long. */
+/* Limits the keys of calls that travel together, so that no part takes long. */
 #define WRITE_BATCH_KEYS_MAX 256u
-/* Answers about one key are mostly small, and may be of any size: so much in one message, in one pass. */
+/* Single-key replies are usually small but unbounded. This limits their bytes per message and
+ * per step. */
 #define GLANCES_BYTES_MAX (256u << 10)
 
 static bool fits(size_t wire_bytes, size_t argc)
@@ -70,7 +76,7 @@ static bool fits(size_t wire_bytes, size_t argc)
     return wire_bytes + argc * 16 <= REQUEST_INLINE_MAX;
 }
 
-/* GET, TTL, LLEN …: small answers about one key. */
+/* True for single-key reads whose replies are usually small: GET, TTL, LLEN, … */
 static bool is_glance(const struct cmd_spec *spec)
 {
     return spec->spread == SPREAD_KEY && spec->arity == 2 && (spec->flags & CMD_FAST);
@@ -89,9 +95,9 @@ static size_t padded(size_t bytes)
     return (bytes + 7) & ~(size_t)7;
 }
 
-/* ---- asking */
+/* ---- starting a read */
 
-/* It, and those right behind it in the batch that go with it. */
+/* Counts q and the requests directly after it in the batch that can travel with it. */
 static uint32_t count_together(const struct worker *w, const struct conn *c, const struct queued *q)
 {
     assert_slow(q >= w->batch && q < w->batch + w->batch_count && q->conn == c);
@@ -129,7 +135,8 @@ static struct request joined(struct worker *w, const struct queued *q, uint32_t 
     return all;
 }
 
-/* From the first to the end of the last, if they lie in the input, as they mostly do; else 0. */
+/* If the arguments are all in the input buffer, as they usually are, returns the span from the
+ * first to the end of the last. Otherwise returns 0. */
 static size_t piece_bytes(const struct conn *c, const struct request *rq)
 {
     uintptr_t in = (uintptr_t)conn_input(c).data;
@@ -205,7 +212,7 @@ static struct bytes key_of(const struct gather *k, uint32_t at)
     return k->argv[1 + k->element[at]];
 }
 
-/* The one of that shard, which has one. */
+/* Returns that shard's part, which must exist. */
 static struct gather_part *part_of(struct gather *k, uint32_t shard)
 {
     struct gather_part *p = k->part;
@@ -240,7 +247,7 @@ static void send(struct conn *c, const struct gather *k, const struct gather_par
     for (uint32_t i = 0; i < p->count; i++)
         bytes += key_of(k, p->first + i).len;
     struct msg_request *m = mailbox_reserve(peer->requests_out, bytes);
-    assert(m != NULL); /* the caller looked, and gather__may() */
+    assert(m != NULL); /* The caller has checked for space, and gather__may() for the size. */
     *m = (struct msg_request){.kind = MSG_GATHER,
                               .db = k->db,
                               .proto = k->proto,
@@ -319,7 +326,7 @@ void gather__start(struct worker *w, struct conn *c, struct request *rq, const s
     start(w, c, q, calls, &all, &all_d);
 }
 
-/* Their keys were looked at when they were parsed. */
+/* Distributes single-key reads by shard. The parser has already hashed their keys. */
 static void deal_glances(struct worker *w, const struct queued *q, uint32_t calls, struct deal *d)
 {
     d->elements = calls;
@@ -407,7 +414,7 @@ static uint32_t add_keys(struct db_key *keys, uint32_t n, const struct exec_know
     return n;
 }
 
-/* This one's, and of those behind it in the batch as many as are best loaded at once. */
+/* Prefetches the keys of q and of the following parts in the batch, up to EXEC_KEYS_AHEAD. */
 static void load_batch(struct worker *w, struct queued *q)
 {
     struct db_key keys[EXEC_KEYS_AHEAD];
@@ -432,7 +439,7 @@ static bool must_wait(const struct worker *w, const struct queued *q, uint32_t f
     return wait__must(w, &wait);
 }
 
-/* Of several calls only those come again whose keys are spoken for. */
+/* Returns the mask of the locked keys, so that only the calls that use them are retried. */
 static COLD uint64_t refused_keys(const struct worker *w, const struct queued *q)
 {
     uint64_t refused = 0;
@@ -451,7 +458,8 @@ static uint64_t must_refuse(const struct worker *w, const struct queued *q)
     return must_wait(w, q, 0, q->rq.argc - 1) ? refused_keys(w, q) : 0;
 }
 
-/* What has expired by now is absent, and stays so. */
+/* Returns the earliest expiry among the keys that are still live. An expired key stays absent,
+ * so it does not matter. */
 static int64_t alive_till(const struct keyspace *ks, const struct queued *q, int64_t now_ms)
 {
     int64_t till_ms = INT64_MAX;
@@ -469,7 +477,7 @@ static int64_t alive_till(const struct keyspace *ks, const struct queued *q, int
     return till_ms;
 }
 
-/* From that one on as many as are best loaded at once. */
+/* Prefetches up to EXEC_KEYS_AHEAD keys, starting at `from`. */
 static void load_some(struct keyspace *ks, const struct exec_known *known, uint32_t from,
                       uint32_t count, uint8_t db)
 {
@@ -481,7 +489,7 @@ static void load_some(struct keyspace *ks, const struct exec_known *known, uint3
     exec_load(ks, keys, n, false);
 }
 
-/* One of several that were sent as one request, which is `all`. */
+/* Runs one of the single-key reads that were combined into the request `all`. */
 static void run_glance(struct shard *shard, const struct request *all, struct db_key key,
                        int64_t now_ms, struct reply *reply)
 {
@@ -493,7 +501,8 @@ static void run_glance(struct shard *shard, const struct request *all, struct db
     shard_run_admitted(shard, &rq, now_ms, reply, true);
 }
 
-/* Those that are refused, or too much for one answer, are answered by a null that nobody sees. */
+/* Runs the single-key reads. One that is refused, or beyond the size limit, gets a null that the
+ * client never sees. */
 static uint64_t serve_glances(struct shard *shard, const struct queued *q, uint64_t refused,
                               struct reply *reply)
 {
@@ -543,8 +552,9 @@ void gather__serve(struct worker *w, struct queued *q)
         worker_runs_for(w, asker_of(q));
         answer.refused = serve_keys(shard, q, answer.refused, &reply);
         worker_runs_for_nobody(w);
-        answer.since =
-            stamps_begin(shard->stamps); /* what it removed itself, expired, was absent */
+        /* Take the stamp after the read, so that keys which the read itself expired do not count
+         * as changed. */
+        answer.since = stamps_begin(shard->stamps);
         answer.alive_till_ms = alive_till(shard->ks, q, answer.now_ms);
         memcpy(out->data, &answer, sizeof answer);
     }
@@ -561,7 +571,7 @@ struct bytes gather__failed(struct bytes error)
     return bytes_view(wire, sizeof answer + error.len);
 }
 
-/* ---- the end of one */
+/* ---- validating and replying, on the coordinator */
 
 static void drop(struct worker *w, struct gather *k)
 {
@@ -603,7 +613,7 @@ static struct stamps *stamps_of(const struct worker *w, const struct gather_part
     return w->peers[p->shard].worker->shard.stamps;
 }
 
-/* Of the calls looked at. */
+/* Returns the part's hashes and slots for the calls being validated. */
 static struct exec_known known_of(const struct gather *k, const struct gather_part *p)
 {
     assert_slow(p->done <= p->count);
@@ -621,7 +631,7 @@ static uint32_t elements_of(const struct gather *k, uint32_t calls)
     return elements;
 }
 
-/* The next so many calls are looked at. */
+/* Selects the next `calls` calls for validation. */
 static void look_at(struct gather *k, uint32_t calls)
 {
     assert_slow(calls > 0 && k->left == 0);
@@ -649,7 +659,7 @@ static void leave_behind(struct conn *c, struct gather *k, uint32_t calls)
     if (k->calls_done == k->calls) (void)pop(c);
 }
 
-/* Nothing of this shard's own part has to wait. */
+/* True if no lock conflicts with this shard's own part. */
 static bool is_free_here(struct worker *w, const struct conn *c, const struct gather *k)
 {
     if (k->own == NULL || likely(sched_is_empty(&w->shard.sched)) || planted(COLLECT_BLIND))
@@ -661,16 +671,17 @@ static bool is_free_here(struct worker *w, const struct conn *c, const struct ga
     return !wait__must(w, &wait);
 }
 
-/* Of the calls looked at. */
+/* True if the part refused a key of the calls being validated. */
 static bool is_refused(const struct gather_part *p)
 {
     uint32_t from = p->done % 64;
     if (likely(p->answer.refused == 0)) return false;
-    if (p->now + from >= 64) return true; /* or a neighbour's */
+    if (p->now + from >= 64) return true; /* The bits wrap around here, so assume the worst. */
     return (p->answer.refused >> from & ((UINT64_C(1) << p->now) - 1)) != 0;
 }
 
-/* What the parts have read for the calls looked at is there now, at *now_ms_out. */
+/* True if what the parts have read for the selected calls is still current. *now_ms_out gets the
+ * snapshot's time. */
 static bool still_holds(struct worker *w, const struct conn *c, struct gather *k,
                         int64_t *now_ms_out)
 {
@@ -698,7 +709,8 @@ static void load_stamps(const struct worker *w, const struct gather *k)
             stamps_load(stamps_of(w, &k->part[i]), k->hashes + k->part[i].first, k->part[i].count);
 }
 
-/* Its own keys, and those of the next that are ready as many as are best loaded at once; and the stamps. */
+/* Prefetches the stamps and local keys of k and of the following reads that are ready, up to
+ * EXEC_KEYS_AHEAD keys. */
 static void load_ready(struct worker *w, struct gather *k)
 {
     struct db_key keys[EXEC_KEYS_AHEAD];
@@ -706,7 +718,8 @@ static void load_ready(struct worker *w, struct gather *k)
     for (; k != NULL && k->left == 0; k = k->next) {
         uint32_t own = k->own != NULL ? k->own->count : 0;
         load_stamps(w, k);
-        if (n + own > EXEC_KEYS_AHEAD) break; /* so many are loaded when they are read */
+        /* The remaining keys are prefetched when they are read. */
+        if (n + own > EXEC_KEYS_AHEAD) break;
         if (own > 0) {
             struct exec_known known = known_of(k, k->own);
             n = add_keys(keys, n, &known, own, k->db);
@@ -726,7 +739,7 @@ static void count_calls(struct shard *shard, const struct cmd_spec *spec, uint32
         shard_count_call(&shard->cmd_stats[spec->id], 0, ns);
 }
 
-/* Of the calls looked at, all as one. */
+/* Runs this shard's part of the selected calls as one command. */
 static struct bytes run_own(struct worker *w, struct conn *c, const struct gather *k,
                             int64_t now_ms)
 {
@@ -756,7 +769,8 @@ static struct bytes run_own(struct worker *w, struct conn *c, const struct gathe
     return buf_bytes(&w->part_reply);
 }
 
-/* A reply was written to `out` from start on: to the connection's output if it is the next, else it waits there. */
+/* Finishes a reply that was written to `out` from `start` on. `out` is c->out if the reply is
+ * next in order, and otherwise a scratch buffer. */
 static void end_reply(struct worker *w, struct conn *c, uint32_t pend, struct buf *out,
                       size_t start)
 {
@@ -783,7 +797,7 @@ static void reply_to_call(struct worker *w, struct conn *c, const struct gather_
     end_reply(w, c, call->pend, out, start);
 }
 
-/* Each reply of all its parts. */
+/* Merges the parts into one reply for each call. */
 static void join(struct worker *w, struct conn *c, struct gather *k, uint32_t calls,
                  struct bytes own)
 {
@@ -829,7 +843,7 @@ static void reply_to(struct worker *w, struct conn *c, struct gather *k, uint32_
     leave_behind(c, k, calls);
 }
 
-/* The i-th of this shard's among those looked at. */
+/* Runs the i-th of the selected single-key reads that belong to this shard. */
 static void glance_here(struct worker *w, struct conn *c, const struct gather *k, uint32_t i,
                         int64_t now_ms, struct reply *reply)
 {
@@ -848,7 +862,8 @@ static void glance_here(struct worker *w, struct conn *c, const struct gather *k
     if (unlikely(shard->gate_lsn > c->gate_lsn)) c->gate_lsn = shard->gate_lsn;
 }
 
-/* Of the calls looked at, as many as are enough for one pass: returns how many. */
+/* Replies to the selected single-key reads, up to GLANCES_BYTES_MAX. Returns how many it
+ * answered. */
 static uint32_t reply_to_glances(struct worker *w, struct conn *c, struct gather *k, uint32_t calls,
                                  int64_t now_ms)
 {
@@ -882,7 +897,7 @@ static void skip_elements(struct gather *k, uint32_t elements)
     assert(k->elements_done + elements <= k->elements);
     for (uint32_t e = k->elements_done; e < k->elements_done + elements; e++) {
         struct gather_part *p = part_of(k, k->shard_of[e]);
-        if (p == k->own || p->wire.len == 0) continue; /* it did not run */
+        if (p == k->own || p->wire.len == 0) continue; /* That part has not run. */
         if (k->spec->spread == SPREAD_KEY)
             (void)merge__next_reply(&p->wire, &p->wire_at);
         else
@@ -890,7 +905,8 @@ static void skip_elements(struct gather *k, uint32_t elements)
     }
 }
 
-/* Bits: shards where what is looked at has run. Of several keys all have, unless all were refused. */
+/* Returns the mask of the shards that have already run the selected call. A multi-key part has
+ * run unless it was refused as a whole. */
 static uint64_t ran_on(const struct gather *k)
 {
     uint64_t shards = 0;
@@ -903,7 +919,7 @@ static uint64_t ran_on(const struct gather *k)
     return shards;
 }
 
-/* One comes again. When it is on its way k may be gone. */
+/* Retries the next call as a transaction. */
 static void redo(struct worker *w, struct conn *c, struct gather *k)
 {
     assert(!c->redoing && k->calls_done < k->calls);
@@ -924,8 +940,8 @@ static void redo(struct worker *w, struct conn *c, struct gather *k)
     arena_rewind(&w->args, mark);
 }
 
-/* Replies to as many of its calls as may be at once, or sends one again. All at once or, if something has changed, one by one: only
- * what it concerns comes again. */
+/* Validates and answers k's remaining calls together. If that fails, they are taken one by one,
+ * and only the affected ones are retried. */
 static void settle_next(struct worker *w, struct conn *c, struct gather *k)
 {
     int64_t now_ms;
@@ -958,8 +974,8 @@ static bool may_settle(const struct conn *c)
     return c->gathers != NULL && c->gathers->left == 0 && !c->redoing;
 }
 
-/* Those at the head of its connection that have all their parts, unless one comes again. What they have to say may be much:
- * the rest is for the next pass. */
+/* Finishes c's oldest reads whose parts have all arrived, until one has to be retried. If the
+ * replies are large, the rest waits for the next loop iteration. */
 static void settle(struct worker *w, struct conn *c)
 {
     assert_slow(worker_is_held(w) && c->worker == w);
@@ -970,7 +986,8 @@ static void settle(struct worker *w, struct conn *c)
     }
 }
 
-/* Of those behind it parts have run before it did; but what it found expired is not to be there again. */
+/* Parts of later reads ran before the retry did. Advance the clock, so that a key that the retry
+ * saw as expired does not reappear. */
 void gather__go_on(struct worker *w, struct conn *c, int64_t now_ms)
 {
     assert(c->redoing);
@@ -980,7 +997,7 @@ void gather__go_on(struct worker *w, struct conn *c, int64_t now_ms)
     if (unlikely(may_settle(c))) remember(w, c);
 }
 
-/* The ring is given back, and others have to come first. */
+/* Copies the answers of unfinished reads out of the ring, which is about to be released. */
 static void keep_parts(const struct conn *c)
 {
     for (struct gather *k = c->gathers; k != NULL; k = k->next)

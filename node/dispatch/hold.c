@@ -1,12 +1,14 @@
-/* Holds: two-phase locking of whole shards, with the run tokens (shard/rt/reactor.h) as the locks. It runs on the worker of the
- * connection that has asked.
+/* Holds: two-phase locking of whole shards, with the run tokens (shard/rt/reactor.h) as the
+ * locks. It runs on the worker of the requesting connection.
  *
- * The token of a thread that is in the kernel is free, and is taken without waking the thread. A thread that works offers its token
- * between two commands when another one wants it. If not all tokens can be had at once, the worker takes them in the order of
- * their indexes. Its own counts as one of them: it is on offer until its turn comes. So no cycle of waiting can close.
+ * A thread that sleeps in the kernel leaves its token free, so that can be taken without waking
+ * it. A busy thread offers its token between two commands when another wants it. If not all
+ * tokens are available at once, the worker takes them in index order. That includes its own,
+ * which it offers until its turn comes. So there is no deadlock.
  *
- * A script that finds out late that it needs a shard cannot keep to that order. Only one thread at a time may wait like that, and
- * while it does, all other waiting threads put back what they have gathered. */
+ * A script that discovers late that it needs a shard cannot keep to that order. Only one thread
+ * at a time may wait out of order, and while it does, all other waiting threads release the
+ * tokens that they have gathered. */
 #include "node/dispatch/hold.h"
 
 #include "node/dispatch/barrier.h"
@@ -37,7 +39,7 @@ static bool take(struct worker *w, uint32_t shard)
     return true;
 }
 
-/* Nothing is written or published for these shards. */
+/* Releases tokens without writing those shards' WALs or publishing their messages. */
 static void put_back(struct worker *w, uint64_t shards)
 {
     assert_slow(worker_is_self(w) && (w->hold.asleep & w->borrowed) == 0);
@@ -48,7 +50,7 @@ static void put_back(struct worker *w, uint64_t shards)
     h->paused &= ~shards;
 }
 
-/* All of them or none, without waiting and without passing a thread that waits. */
+/* Takes all the tokens or none, without waiting and without overtaking a waiting thread. */
 static bool take_at_once(struct worker *w, uint64_t shards)
 {
     w->hold.mono_ns = w->shard.reactor.mono_ns;
@@ -70,14 +72,16 @@ static bool gives_way(const struct worker *w)
     return atomic_load(&roamer_waits) || node_is_busy() || is_stopped(w);
 }
 
-/* A thread that cannot get on answers its clients as the script that holds it up does. */
+/* Spins or sleeps briefly. While a busy script holds this thread up, it answers its own clients
+ * with BUSY. */
 static void pause_listening(uint32_t *spins)
 {
     reactor_pause(spins);
     if (*spins > REACTOR_PAUSES_AWAKE && *spins % 8 == 0 && node_is_busy()) busy_listen();
 }
 
-/* False: it has to give way. */
+/* Waits for a token. Returns false if it has to give way to a roaming or busy script, or to
+ * shutdown. */
 static bool await(struct worker *w, uint32_t shard, bool roams)
 {
     assert(shard != w->index && (!roams || w->script.has_right));
@@ -95,14 +99,15 @@ static bool await(struct worker *w, uint32_t shard, bool roams)
     return taken;
 }
 
-/* ---- the own token */
+/* ---- the worker's own token */
 
 struct errand {
     const struct conn *running;
     struct for_conn running_for;
 };
 
-/* Prepares w's shard for another thread, whose work is not that of w's current client. */
+/* Prepares w's shard for another thread, whose work must not be attributed to w's current
+ * client. */
 static struct errand step_aside(struct worker *w)
 {
     assert(worker_is_self(w) && !w->hold.on);
@@ -119,7 +124,7 @@ static void step_back(struct worker *w, struct errand e)
     assert_slow(w->running == NULL);
     w->running = e.running;
     w->running_for = e.running_for;
-    w->shard.ticks = clock_ticks(); /* the next command is not blamed for the wait */
+    w->shard.ticks = clock_ticks(); /* Do not charge the wait to the next command. */
 }
 
 void hold_yield(struct worker *w)
@@ -149,7 +154,7 @@ bool hold_is_contested(const struct worker *w)
     return false;
 }
 
-/* ---- gathering */
+/* ---- taking several tokens */
 
 static bool await_own(struct worker *w)
 {
@@ -161,7 +166,8 @@ static bool await_own(struct worker *w)
     return true;
 }
 
-/* False: it has given way, and has its own token only. */
+/* Takes the tokens in index order. Returns false if it had to give way; it then has only its own
+ * token. */
 static bool gather(struct worker *w, uint64_t shards)
 {
     assert(worker_holds(w) == shard_bit(w->index));
@@ -194,13 +200,14 @@ static enum hold_result wait_for(struct worker *w, uint64_t shards, bool minds_b
         do {
             if (is_stopped(w)) return HOLD_STOPS;
             if (minds_busy && node_is_busy()) return HOLD_BUSY;
-            /* Parts of transactions may be scripts, which would need the right that this thread has. */
+            /* With the right to roam, do not run waiting work here: it may include a script that
+             * needs that right. */
             if (!w->script.has_right) hold_idle(w, &spins);
         } while (gives_way(w));
     }
 }
 
-/* What was borrowed belongs to the hold until it ends. */
+/* Begins the hold. Borrowed shards become part of it until it ends. */
 static void enter(struct worker *w)
 {
     struct hold *h = &w->hold;
@@ -245,7 +252,7 @@ void hold_end(struct worker *w)
 
 bool barrier_begin(struct worker *w)
 {
-    borrow__give_back(w); /* what runs behind a barrier expects the logs to be written */
+    borrow__give_back(w); /* Code inside a barrier expects the WALs to be written. */
     if (begin(w, shards_all(), false) != HOLD_TAKEN) return false;
     stat_bump(&w->hold.barriers, 1);
     return true;
@@ -260,10 +267,11 @@ void barrier_end(void)
     borrow__give_back(w);
 }
 
-/* ---- in the middle of a script.
+/* ---- taking shards in the middle of a script
  *
- * A transaction with key locks (multishard.c) must come before the script or after it on all shards. On a shard without locks none
- * can begin while the script holds it. If a shard has some, all shards are taken at a moment at which no transaction has begun. */
+ * A transaction with key locks (multishard.c) must be ordered before or after the script on all
+ * shards. On a shard without locks, none can begin while the script holds it. If a shard has
+ * locks, the script takes all shards at a moment when no transaction has begun. */
 
 static bool have_no_locks(uint64_t shards)
 {

@@ -1,4 +1,6 @@
-/* The answers of several shards as one reply: sums, joined arrays, elements in the order they were asked. */
+/* Merges the answers of several shards into one reply, on the connection's worker. The command's
+ * spread says how: add integers, concatenate arrays, or put elements back in the order of their
+ * keys. */
 #include "node/dispatch/dispatch_priv.h"
 #include "shard/resp/value.h"
 
@@ -66,7 +68,8 @@ static void merge_concat(const struct merge_parts *m, struct reply *reply)
     }
 }
 
-/* Of our own making, so whole and right. Most are bulk strings ("$3\r\nabc\r\n") or lines ("+OK\r\n"). */
+/* Returns the length of one RESP value. We wrote it ourselves, so it is complete and valid. Bulk
+ * strings, status lines and integers take a fast path. */
 static size_t wire_bytes_of(const uint8_t *value, size_t len)
 {
     size_t at = 1, body = 0;
@@ -85,7 +88,7 @@ static size_t wire_bytes_of(const uint8_t *value, size_t len)
     return (size_t)bytes;
 }
 
-/* 0: before the header, which it goes over first. */
+/* Returns `at`, or the offset after the array header if `at` is 0. */
 static size_t first_element(const struct bytes *part, size_t at)
 {
     int64_t count;
@@ -129,7 +132,7 @@ static void merge_gather(const struct merge_parts *m, struct reply *reply)
     }
 }
 
-/* All of it is on one shard. */
+/* Copies the reply of the one shard that has answered. */
 static void merge_only(const struct merge_parts *m, struct reply *reply)
 {
     for (uint32_t i = 0; i < m->shards; i++)
@@ -150,7 +153,8 @@ static bool any_part(const struct merge_parts *m)
     return false;
 }
 
-/* All say the same, or each says a key of its own or null (RANDOMKEY in a workspace): shards take turns. */
+/* Picks one shard's answer. Either all are equal, or each is a key or null (RANDOMKEY in a
+ * workspace), and then the shards take turns. */
 static void merge_any(const struct merge_parts *m, struct reply *reply)
 {
     static _Thread_local uint32_t turn;

@@ -1,10 +1,12 @@
-/* Requests between workers are byte messages: they own what they carry, so nobody touches another shard's memory. Sending
- * them, taking them into the batch, and the moment at which they become visible. */
+/* Requests between workers: sending them, taking them into the batch, and publishing them at the
+ * end of a loop iteration. A message carries a copy of its arguments, so the receiving thread
+ * never reads the sender's buffers. */
 #include "node/dispatch/block.h"
 #include "node/dispatch/multishard_priv.h"
 #include "node/push.h"
 
-/* Of peers per batch: a request taken must run, so what a batch may add to the log is bounded. */
+/* Limits the large requests taken from peers per batch. A request that is taken must run, so
+ * this bounds what a batch adds to the WAL. */
 #define TAKE_BLOCK_BYTES (1u << 20)
 
 /* ---- arguments */
@@ -39,7 +41,7 @@ void message__read_args(const uint8_t *from, struct bytes *argv, uint32_t argc)
     }
 }
 
-/* ---- going out */
+/* ---- sending */
 
 void message__push(struct worker *w, struct peer *p, size_t bytes)
 {
@@ -58,7 +60,7 @@ void message__send_part(struct conn *c, uint32_t to, struct msg_request *m)
     m->round = c->round;
     m->taken = c->far_bytes != NULL ? c->far_bytes[to] : 0;
     struct msg_request *sent = mailbox_reserve(p->requests_out, sizeof *m);
-    assert(sent != NULL); /* the caller looked */
+    assert(sent != NULL); /* The caller has checked for space. */
     *sent = *m;
     message__push(w, p, sizeof *m);
     p->outstanding++;
@@ -112,7 +114,7 @@ void message__send_request(struct worker *w, uint32_t to, const struct request *
     c->due++;
 }
 
-/* ---- coming in */
+/* ---- receiving */
 
 static void take_request(struct worker *w, uint32_t from, const struct msg_request *m)
 {
@@ -144,7 +146,7 @@ static void take_request(struct worker *w, uint32_t from, const struct msg_reque
     }
 }
 
-/* Runs in the order of the batch: its connection's commands from before come first. */
+/* Puts a transaction's part into the batch, so that its connection's earlier commands run first. */
 static void take_txn(struct worker *w, uint32_t from, struct tx_part *p)
 {
     assert_slow(w->batch_count < BATCH_MAX && p->shard == w->index);
@@ -170,12 +172,12 @@ uint64_t message__senders(struct worker *w)
 void dispatch_take_requests(struct worker *w)
 {
     assert_slow(worker_is_self(w));
-    /* Peers may ask without end: half of a batch is for the connections that live here, and each batch
-     * begins with another peer. */
+    /* Peers may send without end, so half of the batch is reserved for local connections, and
+     * each batch starts with a different peer. */
     uint32_t most = w->ready_head != NULL ? BATCH_MAX / 2 : BATCH_MAX;
     size_t block_bytes = 0;
     if (unlikely(backpressure__behind(w)))
-        return; /* their turn comes when the disk has caught up */
+        return; /* Requests stay in the mailboxes until the backlog has cleared. */
     uint64_t senders = message__senders(w);
     if (senders == 0) return;
     uint32_t first = (uint32_t)(w->batch_id % w->shard.count);
@@ -221,7 +223,7 @@ void dispatch_take_requests(struct worker *w)
     }
 }
 
-/* ---- the end of a pass, and of working in somebody's place */
+/* ---- publishing, at the end of a loop iteration or of borrowing */
 
 HOT_INLINE void publish(struct worker *w)
 {
@@ -237,7 +239,7 @@ HOT_INLINE void publish(struct worker *w)
         if (mail) atomic_fetch_or(&p->worker->mail, shard_bit(w->index));
         if (mail || room) reactor_wake(&p->worker->shard.reactor);
     }
-    if (push_waits(w)) push_publish(w); /* behind the answers */
+    if (push_waits(w)) push_publish(w); /* Pushes must follow the answers. */
 }
 
 void dispatch_publish(struct worker *w)

@@ -1,11 +1,15 @@
-/* MULTI, EXEC and DISCARD; watch.c has WATCH and UNWATCH.
+/* MULTI, EXEC and DISCARD. WATCH and UNWATCH are in watch.c.
  *
- * Commands are queued with the connection as one block of bytes: struct body, then for each command a struct
- * entry and its arguments. EXEC runs the block on the shard of its keys, watched ones included, here or by one
- * message that takes the block along: data commands in their order, nothing in between, their effects one
- * group of the log. If there are several such shards, or the one sleeps, it runs here while they are held (cross.c).
- * Commands about the connection run on its own shard when that is done, and take their places in the reply;
- * what they mean for the data commands behind them (SELECT, HELLO, CLIENT NO-TOUCH) is worked out before. */
+ * The connection's worker queues commands in one block: a struct body, then a struct entry and
+ * the arguments for each command. EXEC runs the block on the shard of its keys, including the
+ * watched ones. That is this shard, or another that gets the block in one message. The data
+ * commands run in order with nothing in between, and their effects form one atomic group in the
+ * WAL. If the keys are on several shards, or their shard sleeps, EXEC runs here while it holds
+ * them (cross.c).
+ *
+ * Connection commands run afterwards on the connection's worker, and take their places in the
+ * reply. Their effect on later data commands (SELECT, HELLO, CLIENT NO-TOUCH) is worked out in
+ * advance. */
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/borrow.h"
@@ -17,36 +21,39 @@
 #include "shard/base/planted.h"
 #include "shard/resp/value.h"
 
-#define KEEP_BYTES 4096u /* of the queue's memory, for the next transaction */
+#define KEEP_BYTES 4096u /* A queue buffer up to this size is kept for the next transaction. */
 #define ABORTED "EXECABORT Transaction discarded because of"
 #define NO_MEMORY_TO_WAIT "OOM out of memory: the allocator refused to let it wait for its keys"
 
 struct body {
     size_t log_bytes;
     uint64_t watcher;
-    uint32_t count, data_count; /* commands; those that run on the shard */
-    uint32_t flags;             /* of their rows, or-ed */
+    uint32_t count, data_count; /* All queued commands, and the data commands among them. */
+    uint32_t flags;             /* The flags of all queued commands, or-ed. */
     uint8_t proto;
     bool watches, scripts;
 };
 struct entry {
     const struct cmd_spec *spec;
-    const char *denied; /* the error, if the right to run it was lost after it was queued */
+    /* The error to reply if the user lost the right to run it after it was queued. */
+    const char *denied;
     uint64_t hash;
     uint32_t argc, wire_bytes;
-    size_t bytes; /* to the next one: then lengths and data, as message__write_args */
+    /* Distance to the next entry. The arguments follow, as message__write_args() writes them. */
+    size_t bytes;
     uint16_t slot;
     uint8_t db, proto;
-    uint8_t access; /* enum exec_access */
+    uint8_t access; /* Bits of enum exec_access. */
 };
 static_assert(sizeof(struct body) % 8 == 0 && sizeof(struct entry) % 8 == 0,
               "what lies behind is aligned");
 
-struct join { /* a reply that is made of answers of the shard and of the connection's shard */
+/* Assembles an EXEC reply from the replies of data commands and connection commands. */
+struct join {
     struct buf body;
     uint32_t count, left;
-    uint32_t next; /* up to this one commands about the connection have run */
-    size_t from;   /* where it lies in `body` */
+    uint32_t next; /* The connection commands before this index have run. */
+    size_t from;   /* Offset in `body` of the entry at `next`. */
     bool busy, dropped;
     struct buf element[];
 };
@@ -65,11 +72,12 @@ struct multi *multi__state(struct conn *c)
 {
     if (multi_of(c) != NULL) return multi_of(c);
     struct multi *m = mem_zalloc(MEM_CONN, sizeof *m);
-    buf_init(&m->queue, MEM_REPLY); /* its memory travels as a message's block */
+    /* The buffer may become a message's block, so it uses that tag. */
+    buf_init(&m->queue, MEM_REPLY);
     return c->part[CONN_PART(multi)] = m;
 }
 
-/* ---- leaving */
+/* ---- ending a transaction */
 
 static void end_multi(struct conn *c)
 {
@@ -144,12 +152,13 @@ static void meet_keys(struct worker *w, struct multi *m, const struct request *r
                    (UINT64_MAX << dispatch__shard_of_cursor(w, rq));
         return;
     case SPREAD_SCRIPT: {
-        uint64_t shards = dispatch__shards_of(w, rq); /* one without keys may want any */
+        /* A script without declared keys may use any shard. */
+        uint64_t shards = dispatch__shards_of(w, rq);
         m->keys |= shards != 0 ? shards : UINT64_MAX >> (64 - w->shard.count);
         return;
     }
     case SPREAD_KEY:
-    case SPREAD_WAIT: /* waits for nothing in here */
+    case SPREAD_WAIT: /* Blocking commands do not block inside EXEC. */
     case SPREAD_WAIT_MOVE:
     case SPREAD_JOB:
     case SPREAD_WAIT_READ:
@@ -196,7 +205,8 @@ static bool is_over_limit(const struct conn *c, const struct request *rq)
     return true;
 }
 
-/* As Redis: what cannot run now is refused now, and the transaction with it. */
+/* As in Redis, a command that could not run now is refused when queued, which aborts the
+ * transaction. */
 static bool may_queue(struct worker *w, const struct request *rq, struct reply *reply)
 {
     if (rq->spec->flags & CMD_NO_MULTI) {
@@ -272,15 +282,16 @@ void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *e
 
 /* ---- running the data commands, on their shard */
 
-/* The rows of scripts do not say whether they write. If a write would be refused now, each script decides at its first one. */
+/* A script's spec does not say whether it writes. If a write would be refused now, the
+ * transaction is not admitted for writes, and each script is checked at its first one. */
 static bool admits_writes(struct shard *shard, const struct body *b)
 {
     return (b->flags & CMD_WRITE) ||
            (b->scripts && shard_may_run(shard, CMD_WRITE | CMD_DENYOOM, 0) == RC_OK);
 }
 
-/* Admits the transaction as a whole, on the shards of `cross`, or if that is NULL on `shard`. The caller clears
- * shard->runs_to_end after the last command. */
+/* Admits the transaction as a whole, on the shards of `cross`, or if that is NULL on `shard`.
+ * The caller clears shard->runs_to_end after the last command. */
 static bool admit_all(struct shard *shard, struct cross *cross, const struct body *b,
                       struct reply *reply)
 {
@@ -288,7 +299,7 @@ static bool admit_all(struct shard *shard, struct cross *cross, const struct bod
     struct buf why;
     buf_init(&why, MEM_REPLY);
     struct reply refusal = {.out = &why, .proto = 2};
-    /* Each log reserves an equal share; a command that needs more asks when it runs. */
+    /* Each WAL reserves an equal share. A command that needs more asks when it runs. */
     size_t logs = cross == NULL || cross->mask == 0 ? 1 : (size_t)__builtin_popcountll(cross->mask);
     bool ok = cross != NULL ? cross_admit(cross, b->flags, b->log_bytes / logs, &refusal)
                             : shard_admit(shard, b->flags, b->log_bytes, &refusal);
@@ -299,7 +310,7 @@ static bool admit_all(struct shard *shard, struct cross *cross, const struct bod
     return ok;
 }
 
-/* The views live in w->args until the caller rewinds it. */
+/* Rebuilds a queued request. Its argv is in w->args until the caller rewinds that. */
 static struct request request_of(struct worker *w, const struct entry *e)
 {
     const uint8_t *lengths = (const uint8_t *)(e + 1);
@@ -316,7 +327,7 @@ static struct request request_of(struct worker *w, const struct entry *e)
     return rq;
 }
 
-/* On the shards of `cross`, or if that is NULL on w's. */
+/* Runs one data command on the shards of `cross`, or on w's shard if that is NULL. */
 static void run_data(struct worker *w, struct cross *cross, const struct entry *e, struct buf *out)
 {
     assert(e->spec->spread != SPREAD_CONN);
@@ -337,14 +348,16 @@ static void run_data(struct worker *w, struct cross *cross, const struct entry *
     arena_rewind(&w->args, mark);
 }
 
-/* shard.gate_lsn is then what the reply waits for. */
+/* Runs a queue's data commands on w's shard. Afterwards shard.gate_lsn is what the reply waits
+ * for. */
 static void run_body(struct worker *w, struct buf *queue, struct reply *reply)
 {
     assert(worker_is_held(w) && !w->script.widened);
     struct shard *shard = &w->shard;
     const struct body *b = body_of(queue);
     uint64_t gate = 0;
-    if (b->scripts) script__take_right(w); /* others may work here until it returns */
+    /* Other threads may work on this shard during the call. */
+    if (b->scripts) script__take_right(w);
     if (b->watches && shard_unwatch_changed(shard, b->watcher, shard->run.now_ms) &&
         !planted(WATCH_UNCHECKED)) {
         reply_null_array(reply);
@@ -365,9 +378,9 @@ static void run_body(struct worker *w, struct buf *queue, struct reply *reply)
     assert(!w->script.widened);
 }
 
-/* ---- the same on held shards */
+/* ---- running the data commands on held shards */
 
-/* A command about all keys of all shards (or of one, a number of keys draws which). */
+/* Runs a command about all keys on every shard, and merges the replies. */
 static void run_everywhere(struct cross *s, const struct request *rq, struct reply *reply)
 {
     struct merge *m = merge__new(rq->spec->spread, s->count, 0, reply->proto);
@@ -443,14 +456,14 @@ static void run_body_cross(struct worker *w, struct multi *m, struct reply *repl
     }
 }
 
-/* ---- when their keys are spoken for by transactions over several shards: they wait like other commands */
+/* ---- an EXEC that waits for the key locks of multi-shard transactions */
 
 struct exec_job {
-    struct queued q; /* from a peer, or whose it is here */
+    struct queued q; /* Identifies the connection and its reply placeholder. */
     struct buf queue;
 };
 
-/* It does not run, so nothing else takes its keys from the watched ones. */
+/* Drops an EXEC that will not run, and unwatches its keys, which running it would have done. */
 static void forget_job(struct worker *w, struct exec_job *j)
 {
     const struct body *b = body_of(&j->queue);
@@ -492,7 +505,8 @@ static void exec_of_ours(struct worker *w, void *job, bool refused)
     if (c != NULL) {
         run_job(w, j, refused);
         if (w->shard.gate_lsn > c->gate_lsn) c->gate_lsn = w->shard.gate_lsn;
-        struct buf out = w->part_reply; /* commands about the connection may need it */
+        /* Take the buffer, because the connection commands may need w->part_reply. */
+        struct buf out = w->part_reply;
         buf_init(&w->part_reply, MEM_REPLY);
         if (conn_pend_at(c, j->q.pend)->join != NULL)
             multi__join(c, j->q.pend, buf_bytes(&out));
@@ -501,7 +515,7 @@ static void exec_of_ours(struct worker *w, void *job, bool refused)
         buf_free(&out);
         if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
     } else {
-        forget_job(w, j); /* nobody asks any more, and nothing was begun */
+        forget_job(w, j); /* The client has gone, and nothing has run yet. */
     }
     w->txn.waits--;
     mem_free(MEM_REPLY, j, sizeof *j);
@@ -513,7 +527,7 @@ static bool must_wait(struct worker *w, const struct buf *queue, uint64_t conn_i
     *wait = (struct wait){.conn_id = conn_id};
     if (sched_is_empty(&w->shard.sched)) return false;
     if (((const struct body *)(const void *)queue->data)->scripts) {
-        wait->mode = SCHED_ALL_WRITE; /* they may use more keys than they say */
+        wait->mode = SCHED_ALL_WRITE; /* Scripts may use keys that they have not declared. */
         return true;
     }
     for (size_t at = sizeof(struct body); at < queue->len; at += entry_at(queue, at)->bytes) {
@@ -523,8 +537,8 @@ static bool must_wait(struct worker *w, const struct buf *queue, uint64_t conn_i
     return wait__must(w, wait);
 }
 
-/* Of which the client has seen parts on other shards: those here come before. EXEC waits for its own keys, not for those that
- * it watches. */
+/* Runs the pending parts of transactions first, because the client may have seen their other
+ * parts. EXEC waits for the locks on its own keys, but not on its watched keys. */
 static void hear_of_transactions(struct worker *w)
 {
     multishard_take_posts(w);
@@ -555,7 +569,7 @@ void multi__take_exec(struct worker *w, uint32_t from, const struct msg_request 
     arena_rewind(&w->args, mark);
 }
 
-/* ---- joining what the shard answered with what the connection's shard says */
+/* ---- joining the replies of data commands and connection commands */
 
 static void join_free(struct join *j)
 {
@@ -587,7 +601,7 @@ static struct join *join_new(const struct buf *queue)
     return j;
 }
 
-/* One thing less to wait for; the last one makes the reply. */
+/* Counts one finished piece of the reply. The last one writes the reply. */
 static void step(struct conn *c, uint32_t number, struct join *j)
 {
     assert(j->left > 0);
@@ -658,7 +672,7 @@ static void rest(struct conn *c, uint32_t number)
 {
     assert(!multi_of(c)->rests);
     struct conn **link = &work_of(c->worker)->resting;
-    assert(!(c->flags & CONN_WAIT_ROOM)); /* room_next is free */
+    assert(!(c->flags & CONN_WAIT_ROOM)); /* So room_next is free for this list. */
     while (*link != NULL)
         link = &(*link)->room_next;
     *link = c;
@@ -667,8 +681,8 @@ static void rest(struct conn *c, uint32_t number)
     multi_of(c)->place = number;
 }
 
-/* worker_everywhere() and worker_ask() count on room, and any command may call them (PUBLISH is a fast one). One EXEC may use up
- * what there was: it goes on when there is some again. */
+/* Runs the connection commands. Any of them may call worker_everywhere() or worker_ask(), which
+ * need mailbox space. If one EXEC uses that up, it pauses until there is more. */
 static void run_conns(struct conn *c, uint32_t number, struct join *j)
 {
     assert(!j->busy && j->left > 0 && j->next <= j->count);
@@ -713,7 +727,7 @@ void multi__join(struct conn *c, uint32_t number, struct bytes wire)
     struct join *j = conn_pend_at(c, number)->join;
     assert(j->next == 0 && j->left == 0 && wire.len > 2);
     const uint8_t *line_end = memchr(wire.data, '\n', wire.len);
-    if (wire.data[0] != '*' || wire.data[1] == '-') { /* an error, or a watched key changed */
+    if (wire.data[0] != '*' || wire.data[1] == '-') { /* An error, or a watched key has changed. */
         conn_pend_at(c, number)->join = NULL;
         join_free(j);
         conn_answer(c, number, wire);
@@ -736,7 +750,8 @@ void multi__join(struct conn *c, uint32_t number, struct bytes wire)
 
 /* ---- EXEC */
 
-/* What commands about the connection mean for the data commands behind them, as far as they succeed. */
+/* Applies a connection command's effect on the session in advance, for the data commands after
+ * it. */
 static void follow_session(struct conn *c, struct entry *e, struct session *s)
 {
     if (e->spec->follow == NULL) return;
@@ -749,7 +764,7 @@ static void follow_session(struct conn *c, struct entry *e, struct session *s)
     arena_rewind(&c->worker->args, mark);
 }
 
-/* Rights may have changed since it was queued. */
+/* Checks the ACL again, because rights may have changed since the command was queued. */
 static void check_again(struct conn *c, struct entry *e, const struct session *s)
 {
     struct arena_mark mark = arena_mark(&c->worker->args);
@@ -776,14 +791,16 @@ static void fill_in(struct conn *c, struct multi *m)
     }
 }
 
-/* What comes behind may depend on a SELECT among the commands that will run when the answer is there. */
+/* Pauses c until EXEC is answered. Later requests may depend on a queued SELECT that has not run
+ * yet. */
 static void wait_behind(struct conn *c)
 {
     c->flags |= CONN_WAIT_ORDER | CONN_RAN;
     c->skip_batch = c->worker->batch_id;
 }
 
-/* On this shard, behind transactions that have spoken for its keys. */
+/* If transactions have locked its keys on this shard, queues the EXEC behind them and returns
+ * true. */
 static bool exec_waits(struct conn *c, struct multi *m, struct join *j)
 {
     struct worker *w = c->worker;
@@ -800,7 +817,7 @@ static bool exec_waits(struct conn *c, struct multi *m, struct join *j)
     buf_init(&m->queue, MEM_REPLY);
     job->q.pend = conn_pend(c, 1, NULL);
     conn_pend_at(c, job->q.pend)->join = j;
-    m->watched = 0; /* it travels with the job */
+    m->watched = 0; /* The job now owns the watches. */
     end_multi(c);
     w->txn.waits++;
     if (j != NULL) wait_behind(c);
@@ -819,7 +836,7 @@ static void exec_here(struct conn *c, struct multi *m, struct join *j, struct re
     struct reply apart = {.out = &out, .proto = reply->proto};
     run_body(w, &m->queue, j == NULL ? reply : &apart);
     if (w->shard.gate_lsn > c->gate_lsn) c->gate_lsn = w->shard.gate_lsn;
-    m->watched = 0; /* forgotten there */
+    m->watched = 0; /* run_body() has dropped the watches. */
     end_multi(c);
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
     if (j == NULL) return;
@@ -837,7 +854,7 @@ static void exec_there(struct conn *c, struct multi *m, struct join *j, uint32_t
                             .hash = m->queue.len,
                             .block = m->queue.data,
                             .block_bytes = m->queue.cap};
-    buf_init(&m->queue, MEM_REPLY); /* the memory is the message's */
+    buf_init(&m->queue, MEM_REPLY); /* The message now owns the queue's memory. */
     message__send(c, shard, &r);
     conn_pend_at(c, r.pend)->join = j;
     m->watched = 0;
@@ -845,7 +862,7 @@ static void exec_there(struct conn *c, struct multi *m, struct join *j, uint32_t
     if (j != NULL) wait_behind(c);
 }
 
-/* The shards are held, and go on in here. */
+/* Runs EXEC on the shards that multi__prepare_exec() holds, and releases them. */
 static void exec_cross(struct conn *c, struct multi *m, struct join *j, struct reply *reply)
 {
     assert(c->worker->hold.on && c->pends_count == 0);
@@ -864,7 +881,8 @@ static void exec_cross(struct conn *c, struct multi *m, struct join *j, struct r
         gate_output(c, &hold, start);
         return;
     }
-    /* Commands about the connection come after the logs, as a message would: the cut has mostly passed them then. */
+    /* Write the WALs before the connection commands run, as a message would. The gate is then
+     * usually open already. */
     borrow__give_back(w);
     uint32_t place = conn_pend(c, 1, NULL);
     conn_pend_at(c, place)->join = j;
@@ -873,12 +891,13 @@ static void exec_cross(struct conn *c, struct multi *m, struct join *j, struct r
     buf_free(&out);
 }
 
-/* In cluster mode: all keys are of one slot, and it is served here still. False: replied. */
+/* In cluster mode, checks that all keys are in one slot that this node still serves. Returns
+ * false after replying an error. */
 static bool is_served_here(const struct worker_part *by, struct conn *c, struct multi *m,
                            struct reply *reply)
 {
     struct worker *w = c->worker;
-    uint16_t slot = UINT16_MAX /* none so far */;
+    uint16_t slot = UINT16_MAX /* no key yet */;
     bool served = true;
     for (size_t at = sizeof(struct body); served && at < m->queue.len;) {
         struct entry *e = entry_at(&m->queue, at);
@@ -891,7 +910,7 @@ static bool is_served_here(const struct worker_part *by, struct conn *c, struct 
     return served;
 }
 
-/* False: replied why not, and the transaction is over. */
+/* Returns false after replying why EXEC cannot run. The transaction is then over. */
 static bool may_exec(struct conn *c, struct multi *m, struct reply *reply)
 {
     if (!(c->flags & CONN_MULTI)) {
@@ -948,13 +967,13 @@ static bool prepare(struct worker *w, struct conn *c, uint64_t shards)
     const char *why;
     bool here = (shards & ~shard_bit(w->index)) == 0, several = (shards & (shards - 1)) != 0;
     if (here) return !backpressure__must_wait(w, c);
-    /* The messages of scripts leave through this worker, which keeps them in order. */
+    /* A script's published messages must leave through this worker to stay in order. */
     bool heard = body_of(&multi_of(c)->queue)->scripts && atomic_load(&push_channels) != 0;
     if (!several && !heard && !borrow__take_all(w, shards)) {
-        script__drop_right(w); /* the thread of that shard takes it */
+        script__drop_right(w); /* That shard's thread takes the right itself. */
         return !backpressure__must_wait(w, c);
     }
-    /* It needs no room in mailboxes, but for commands about connections, which rest. */
+    /* This needs no mailbox space. The connection commands check for it themselves. */
     enum cross_ready ready = cross__begin(w, c, shards, multi__writes(c), &why);
     if (ready == CROSS_REFUSED) multi__refuse_exec(c, why);
     return ready == CROSS_READY;
@@ -966,7 +985,8 @@ bool multi__prepare_exec(struct worker *w, struct conn *c)
     struct multi *m = multi_of(c);
     if (!(c->flags & CONN_MULTI) || m->aborted) return true;
     if (body_of(&m->queue)->scripts && !script__take_right_soon(w)) {
-        c->skip_batch = w->batch_id; /* others are served; it comes again in the next pass */
+        /* Serve other clients, and retry in the next loop iteration. */
+        c->skip_batch = w->batch_id;
         return false;
     }
     if (!(c->flags & CONN_CLOSING) && prepare(w, c, m->keys | m->watched)) return true;
@@ -1028,7 +1048,7 @@ static const struct cmd_spec rows[] = {
 
 const struct cmd_table multi_cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
-/* ---- the part */
+/* ---- module hooks */
 
 static bool open_part(struct worker *w)
 {

@@ -1,4 +1,5 @@
-/* node/dispatch/multi_priv.h: the state that multi.c and watch.c share. */
+/* node/dispatch/multi_priv.h: the MULTI and WATCH state that multi.c and watch.c share. It
+ * belongs to the connection's worker. */
 #ifndef MOON_NODE_DISPATCH_MULTI_PRIV_H
 #define MOON_NODE_DISPATCH_MULTI_PRIV_H
 
@@ -7,18 +8,22 @@
 struct multi {
     struct buf queue;
     uint64_t watcher;
-    uint64_t keys, watched; /* shards with keys of the commands; with watched keys */
-    uint32_t watched_keys;  /* while some are */
-    bool aborted;           /* a command was refused while queueing */
-    bool rests;             /* in multi_work.resting: the EXEC at `place` waits for room */
+    /* Masks of the shards with keys of queued commands, and with watched keys. */
+    uint64_t keys, watched;
+    uint32_t watched_keys; /* Number of watched keys, valid while `watched` is not 0. */
+    bool aborted;          /* A command was refused while queueing. */
+    /* On multi_work.resting: the EXEC at placeholder `place` waits for mailbox space. */
+    bool rests;
     uint32_t place;
 };
 
-struct multi_work {                 /* of a worker */
-    struct conn *resting;           /* their EXECs want room with everybody; by room_next */
-    uint64_t watchers;              /* numbers given so far */
-    uint64_t unwatch_on;            /* bits: shards with numbers in: */
-    struct buf unwatch[SHARDS_MAX]; /* watchers that are to be forgotten there */
+struct multi_work { /* Per-worker state. */
+    /* Connections whose EXEC waits for space in all mailboxes, linked by room_next. */
+    struct conn *resting;
+    uint64_t watchers;   /* Watcher numbers issued so far. */
+    uint64_t unwatch_on; /* Mask of the shards whose `unwatch` buffer is not empty. */
+    /* By shard: the watcher numbers that it still has to be told to forget. */
+    struct buf unwatch[SHARDS_MAX];
 };
 
 static inline struct multi_work *work_of(const struct worker *w)
@@ -26,12 +31,13 @@ static inline struct multi_work *work_of(const struct worker *w)
     return part_state(w, multi);
 }
 
-static inline struct multi *multi_of(const struct conn *c) /* NULL: none so far */
+/* Returns NULL if c has used neither MULTI nor WATCH. */
+static inline struct multi *multi_of(const struct conn *c)
 {
     return c->part[CONN_PART(multi)];
 }
 
-struct multi *multi__state(struct conn *c); /* made if there is none */
+struct multi *multi__state(struct conn *c); /* Returns c's state, creating it if needed. */
 
 /* ---- watch.c */
 void watch__run(struct call *call);

@@ -1,56 +1,62 @@
-/* Transactions over several shards, carried between workers. The steps are in shard/exec/multishard.h; here is how they
- * travel, and what stands behind them.
+/* Carries multi-shard transactions between workers. The protocol is in shard/exec/multishard.h.
+ * This file supplies its transport and runs the parts. The connection's worker coordinates.
  *
- *   SCHED   a message in the ring of requests, so in order with the commands that its connection sent before;
- *           it takes credit, and its answer gives it back
- *   RUN, CANCEL, RELEASE   posts: the part itself is the list's link, pushed on a stack of the worker that
- *           it is for. They need no room, so none can be short of it
- *   answer  a message in the ring of answers, whose room the credit of SCHED is
+ * - SCHED is a message in the request ring, so it stays in order with the connection's earlier
+ *   commands. It takes credit, which its answer returns.
+ * - RUN, CANCEL and RELEASE are posts: the part itself is linked into the target worker's inbox.
+ *   A post needs no mailbox space, so it never has to wait.
+ * - The answer is a message in the answer ring, where the SCHED's credit guarantees space.
  *
- * The record is one block: arguments are copied into it once and read where they lie by all parts, replies lie
- * in its merge. The coordinator made it, and frees it when all parts have answered: whether the connection
- * is still there does not matter to it.
+ * A transaction is one allocation. Its arguments are copied into it once and read in place by
+ * all parts, and the parts' replies go to its merge. The coordinator frees it when all parts
+ * have answered, whether or not the connection is still open.
  *
- * Nobody is refused for what others want (sched.h). What comes back all the same, with a new ticket, did so because its
- * connection takes no answers now, or has sent something else there before. */
+ * Conflicts with other clients never refuse a transaction (shard/exec/sched.h). It is retried
+ * with a new ticket only if its connection's requests are being sent back, or if it would
+ * overtake one of them. */
 #include "node/dispatch/multishard_priv.h"
 
 #include "shard/base/log.h"
 
-#define OPEN_MAX                                                                                   \
-    256u /* of one connection; it begins with OPEN_FIRST and shrinks by large replies */
+/* The most transactions in flight per connection. The window starts at OPEN_FIRST, and large
+ * replies shrink it. */
+#define OPEN_MAX 256u
 #define OPEN_FIRST 32u
-#define GATHER_GUESS_BYTES 80u      /* of one value in a reply: growing step by step costs more */
-#define OPEN_REPLY_BYTES (2u << 20) /* of one connection on their way, judged by the last one */
-#define OPEN_BYTES_MAX (8u << 20)   /* of requests of one worker; and one more of any size */
+/* Guessed size of one value in a reply, to allocate the buffer only once. */
+#define GATHER_GUESS_BYTES 80u
+/* Reply bytes in flight per connection, estimated from the last reply. */
+#define OPEN_REPLY_BYTES (2u << 20)
+/* Request bytes in flight per worker. The last request may exceed it. */
+#define OPEN_BYTES_MAX (8u << 20)
 
-struct open_key { /* in w->txn.keys, by hash */
+struct open_key { /* A key of a transaction in flight, chained in w->txn.keys. */
     struct open_key *next;
     uint64_t hash, conn_id;
 };
 struct part {
-    struct tx_part part; /* first */
+    struct tx_part part; /* Must be first. */
     const struct bytes *argv;
     struct exec_known known;
     uint32_t argc;
-    const struct multishard_call *call; /* of commands that go together: one for each key */
-    uint64_t gate_lsn;                  /* what its reply waits for, on its shard */
+    const struct multishard_call *call; /* For a write batch: one command per key. */
+    uint64_t gate_lsn; /* The position of its shard's WAL that its reply waits for. */
 };
 struct multishard {
-    struct tx tx;                /* first */
-    const struct cmd_spec *spec; /* NULL: a barrier */
+    struct tx tx;                /* Must be first. */
+    const struct cmd_spec *spec; /* NULL for a barrier. */
     struct multishard *retry_next;
     uint64_t conn_id, txid, mask, counted;
-    size_t bytes; /* of this block */
+    size_t bytes; /* Size of the whole allocation. */
     struct merge *merge;
     struct open_key *keys;
     struct part *part;
-    struct multishard_call *call; /* of `calls` commands that go together; NULL: it is one */
-    multishard_alone *work;       /* of a barrier that no connection asked for */
+    /* The `calls` commands of a write batch, or NULL for a single command. */
+    struct multishard_call *call;
+    multishard_alone *work; /* The callback of a barrier from multishard_when_alone(). */
     uint32_t conn_index, pend, keys_count, calls, wire_bytes, round;
     uint16_t user;
     uint8_t db, proto;
-    uint8_t access; /* enum exec_access */
+    uint8_t access; /* Bits of enum exec_access. */
     bool global;
 };
 
@@ -92,10 +98,11 @@ static enum rc admit(void *ctx, struct tx_part *p)
     assert_slow(worker_is_held(worker_of(ctx)) && p->shard == worker_of(ctx)->index);
     const struct multishard *t = multishard_of(p);
     if (t->spec == NULL) return RC_OK;
-    /* Of commands that go together each asks for memory itself. */
+    /* In a write batch, each command checks maxmemory itself. */
     uint32_t flags = t->call != NULL ? CMD_WRITE : t->spec->flags;
     enum rc rc = shard_may_run(&worker_of(ctx)->shard, flags, log_bytes(t, part_of(p)));
-    dispatch_flush_feed(); /* what happened to its keys so far precedes it for replicas, too */
+    /* Earlier changes to its keys must precede it in the replication stream too. */
+    dispatch_flush_feed();
     return rc;
 }
 
@@ -125,7 +132,7 @@ static struct for_conn asker_of_txn(const struct multishard *t)
                              .user = t->user};
 }
 
-/* As a read without intents it was here before: its keys were counted and touched then. */
+/* Runs a retried optimistic read. Its first attempt has already counted and touched the keys. */
 static COLD void run_again(struct shard *s, struct request *rq, int64_t now_ms, struct reply *reply,
                            bool part)
 {
@@ -148,7 +155,8 @@ static void load_some(struct keyspace *ks, const struct multishard *t, const str
     exec_load(ks, keys, n, true);
 }
 
-/* Each as if it had come alone, all at one time. */
+/* Runs a write batch's commands on this shard. Each is admitted and logged by itself, but all
+ * see the same time. */
 static void run_calls(struct worker *w, const struct multishard *t, struct part *p)
 {
     struct shard *s = &w->shard;
@@ -224,7 +232,7 @@ static void run_request(struct worker *w, struct multishard *t, struct part *p)
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
 }
 
-/* The connection goes on, and finds itself alone. */
+/* A barrier has all keys locked. Keep them, and resume the connection that asked for them. */
 static void hold_for_conn(struct worker *w, struct multishard *t)
 {
     assert(t->tx.kind == TX_BARRIER && t->tx.coordinator == w->index);
@@ -298,7 +306,7 @@ static bool open_part(struct worker *w)
     return true;
 }
 
-/* Another thread wrote all of it a moment ago. */
+/* Another thread has just written this data, so none of it is in our cache. */
 void multishard__prefetch(const struct tx_part *p)
 {
     const struct part *part = (const struct part *)(const void *)p;
@@ -338,7 +346,7 @@ void multishard_take_posts(struct worker *w)
     while (link != NULL) {
         struct tx_part *p = container_of(link, struct tx_part, post_link);
         assert_slow(p->shard == w->index);
-        link = link->next; /* p may be gone afterwards */
+        link = link->next; /* Advance first, because p may be freed. */
         tx_posted(&w->txn.shard, p);
     }
 }
@@ -353,7 +361,8 @@ void multishard__publish(struct worker *w)
 
 /* ---- keys of a connection's own transactions */
 
-/* By key and connection: by key alone, 1,000 connections that want the same one were a chain to be walked to its end. */
+/* The chain depends on the connection as well as the key. Otherwise 1,000 connections that use
+ * one key would share a long chain. */
 static struct open_key **chain_of(const struct worker *w, uint64_t hash, uint64_t conn_id)
 {
     uint64_t at = (hash >> 8) + conn_id;
@@ -385,7 +394,8 @@ uint32_t multishard__room(const struct conn *c)
 
 bool multishard__is_full(const struct worker *w, const struct conn *c)
 {
-    if (c->pends_count == 0) return false; /* one of any size */
+    /* A connection with nothing in flight may always start one. */
+    if (c->pends_count == 0) return false;
     return multishard__room(c) == 0 || w->txn.bytes > OPEN_BYTES_MAX;
 }
 
@@ -399,7 +409,8 @@ static void open_keys(struct worker *w, struct multishard *t)
     }
 }
 
-/* The last one in is the first in its chain: the other way round 200,000 keys took 80 million steps. */
+/* Unlinks in reverse order, so that each key is near the head of its chain. Forward order would
+ * be quadratic. */
 static void close_keys(struct worker *w, struct multishard *t)
 {
     for (uint32_t i = t->keys_count; i-- > 0;) {
@@ -410,7 +421,7 @@ static void close_keys(struct worker *w, struct multishard *t)
     }
 }
 
-/* ---- the end of one */
+/* ---- finishing a transaction */
 
 static void free_txn(struct worker *w, struct multishard *t)
 {
@@ -422,7 +433,7 @@ static void free_txn(struct worker *w, struct multishard *t)
     mem_free(MEM_REPLY, t, t->bytes);
 }
 
-/* Replies of any size may come; how many at a time is judged by the last one. */
+/* Replies may be of any size, so the last one serves as the estimate. */
 void multishard__adapt_window(struct conn *c, size_t reply_bytes)
 {
     uint32_t window = c->multishard_window == 0 ? OPEN_FIRST : c->multishard_window;
@@ -433,14 +444,15 @@ void multishard__adapt_window(struct conn *c, size_t reply_bytes)
     c->multishard_window = window;
 }
 
-/* MSETNX that found a key: a call of which no part ran. */
+/* Counts an MSETNX that found an existing key, since none of its parts ran. */
 static void count_forbidden(struct worker *w, const struct multishard *t)
 {
     if (!atomic_load_explicit(&t->tx.forbidden, memory_order_relaxed)) return;
     shard_count_call_only(&w->shard, t->spec);
 }
 
-/* The connection's request comes again and is told so (cross__begin). */
+/* The barrier found no memory. The connection's request is retried, and cross__begin() then
+ * replies the error. */
 static void refuse_alone(struct worker *w, const struct multishard *t)
 {
     assert(t->tx.kind == TX_BARRIER);
@@ -467,11 +479,12 @@ static void write_reply(struct worker *w, const struct multishard *t, bool ran, 
         for (uint32_t i = 0; i < t->calls; i++)
             refuse_call(w, t, t->call[i].spec, reply);
     } else if (t->call != NULL) {
-        merge__replies(t->merge, reply); /* errors were counted where they ran */
+        merge__replies(t->merge, reply); /* Errors were counted on the shards that ran them. */
     } else {
         merge__reply(t->merge, reply);
         if (reply->out->len > 0 && unlikely(reply->out->data[0] == '-'))
-            shard_count_error(&w->shard, reply->out->data, reply->out->len); /* for all parts */
+            /* One error counts for all parts. */
+            shard_count_error(&w->shard, reply->out->data, reply->out->len);
     }
 }
 
@@ -553,8 +566,9 @@ static bool has_room(const struct worker *w, const struct multishard *t)
 static bool may_begin(const struct worker *w, const struct multishard *t)
 {
     const struct conn *c = conn_of(w, t);
-    if (t->spec != NULL && c == NULL) return true; /* to its end */
-    /* The connection's earlier requests must be on their way first. */
+    /* The client has gone, so retry() only has to free it. */
+    if (t->spec != NULL && c == NULL) return true;
+    /* The connection's returned requests must be resent first. */
     return (c == NULL || c->returned_count == 0) && has_room(w, t);
 }
 
@@ -564,7 +578,7 @@ static void send_sched(struct worker *w, struct tx_part *part)
     uint32_t to = part->shard;
     struct peer *p = &w->peers[to];
     struct msg_request *m = mailbox_reserve(p->requests_out, sizeof *m);
-    assert(m != NULL); /* may_begin() looked */
+    assert(m != NULL); /* The caller has checked for space. */
     *m = (struct msg_request){.kind = MSG_TXN, .tx_part = part};
     message__push(w, p, sizeof *m);
     p->outstanding++;
@@ -586,12 +600,12 @@ static void begin(struct worker *w, struct multishard *t)
             finish(w, t, false);
         return;
     }
-    if (all_here) return; /* it may be over and gone */
+    if (all_here) return; /* The transaction may already be finished and freed. */
     for (uint32_t i = 0; i < count; i++)
         if (t->tx.parts[i]->shard != w->index) send_sched(w, t->tx.parts[i]);
 }
 
-/* Rounds that ended in a refusal, or found no room. */
+/* Starts the rounds that were refused or had to wait for mailbox space. */
 static void retry(struct worker *w)
 {
     struct multishard *list = w->txn.retry;
@@ -605,7 +619,7 @@ static void retry(struct worker *w)
         if (!may_begin(w, t))
             try_later(w, t);
         else if (t->spec != NULL && conn_of(w, t) == NULL)
-            free_txn(w, t); /* nobody asks any more, and nothing of it ran */
+            free_txn(w, t); /* The client has gone, and no part has run. */
         else
             begin(w, t);
     }
@@ -621,7 +635,7 @@ static bool pending(const struct worker *w)
     return false;
 }
 
-/* ---- making one */
+/* ---- building a transaction */
 
 static size_t aligned(size_t bytes)
 {
@@ -630,7 +644,7 @@ static size_t aligned(size_t bytes)
 
 struct layout {
     uint32_t parts, views, keys, calls;
-    size_t data; /* of the arguments, each once */
+    size_t data; /* Bytes of the arguments, each counted once. */
 };
 
 static struct layout measure(const struct worker *w, const struct multishard_plan *plan)
@@ -684,14 +698,15 @@ static struct bytes keep(uint8_t **data, struct bytes from)
     return bytes_view(at, from.len);
 }
 
-/* Where the next of each goes in the block, behind the keys: multishard_new() measured it. */
+/* Write positions in the block that multishard_new() has laid out. */
 struct filling {
     uint64_t *hash;
     struct bytes *view;
     uint16_t *slot;
     uint8_t *data;
     struct open_key *key;
-    /* Arguments before the first key are the same for all parts, and kept once; without keys all are. */
+    /* The arguments before the first key are the same for all parts, and are stored once.
+     * Without keys, that is all arguments. */
     const struct bytes *common;
     uint32_t common_count;
 };
@@ -788,13 +803,14 @@ void multishard__start(struct worker *w, struct conn *c, const struct multishard
     open_keys(w, t);
     c->txns++;
     c->txns_global += t->global;
-    c->due += t->call != NULL; /* their replies leave with those before them: conn_flush() */
+    /* Lets conn_flush() send a write batch's replies together with earlier ones. */
+    c->due += t->call != NULL;
     if (plan->pend == NULL) {
         t->pend = conn_pend(c, 1, NULL);
         begin(w, t);
     } else {
         t->pend = *plan->pend;
-        try_later(w, t); /* when there is room */
+        try_later(w, t); /* It starts once there is mailbox space. */
     }
 }
 
@@ -811,7 +827,7 @@ static struct multishard *barrier_new(struct worker *w)
     return t;
 }
 
-/* ---- a request that wants everything to itself */
+/* ---- barriers: locking all keys for one request */
 
 bool multishard__is_alone(const struct worker *w, const struct conn *c)
 {
@@ -827,7 +843,8 @@ void multishard__make_alone(struct worker *w, struct conn *c)
     t->conn_id = c->id;
     t->conn_index = c->index;
     t->pend = conn_pend(c, 1, NULL);
-    c->session.reply_mode = mode; /* the place is nobody's reply */
+    /* The barrier's placeholder is not a reply, so it must not use up CLIENT REPLY SKIP. */
+    c->session.reply_mode = mode;
     dispatch__stall(w, c, CONN_WAIT_ORDER);
     try_later(w, t);
 }
@@ -840,15 +857,15 @@ void multishard_when_alone(struct worker *w, multishard_alone *work)
     try_later(w, t);
 }
 
-/* Its connection was not reached in this pass: others were before it. */
+/* True if the barrier's connection is ready, but this loop iteration did not reach it. */
 static bool has_its_turn_yet(const struct worker *w, const struct multishard *t)
 {
     const struct conn *c = conn_of(w, t);
     return c != NULL && (c->flags & CONN_READY) && c->pass_commands == 0;
 }
 
-/* One whole pass is enough for the request to be parsed again, unless its connection has to wait for something
- * else; then it asks anew. */
+/* Releases a barrier. One whole loop iteration is enough to parse and run the request again. If
+ * its connection had to wait for something else, it asks for a new barrier. */
 static void end_pass(struct worker *w)
 {
     struct multishard *t = w->txn.alone;
@@ -868,7 +885,8 @@ static bool owes(const struct worker *w)
     return w->txn.open > 0 || w->txn.waits > 0;
 }
 
-/* Its state is w->txn: other files of this folder look into it for each request. */
+/* This module's state is in w->txn, because other files of this folder read it for every
+ * request. */
 const struct worker_part multishard_part = {.open = open_part,
                                             .go_on = retry,
                                             .pass_end = end_pass,

@@ -1,9 +1,10 @@
-/* What the requests of a batch will read is asked into the cache before they run, group by group: two misses for each key,
- * overlapped with those of the others. */
+/* Prefetches what a batch's requests will read, a group at a time, on the worker's thread. Each
+ * key costs two cache misses, which then overlap with those of the other keys. */
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/multishard_priv.h"
 
-/* The keyspace that holds the first key, if it may be looked at now. */
+/* Returns the keyspace of the request's first key, borrowing its shard if possible. Returns NULL
+ * if this thread may not access it. */
 static struct keyspace *keyspace_of(struct worker *w, const struct request *rq)
 {
     if (rq->argc == 0 || rq->spec == NULL || rq->spec->keys.first <= 0 ||
@@ -14,7 +15,8 @@ static struct keyspace *keyspace_of(struct worker *w, const struct request *rq)
     return dispatch__borrows(w, rq, shard) ? borrow__core(w, shard)->ks : NULL;
 }
 
-/* HGET, SADD, ZSCORE … on big collections: the bucket and the node of the element, in the same way. */
+/* For HGET, SADD, ZSCORE and the like on large collections, also prefetches the element's bucket
+ * and node. */
 __attribute__((noinline)) static void prefetch_elements(struct keyspace *const *ks,
                                                         const struct queued *q,
                                                         const uint32_t *here, uint32_t keys)
@@ -27,7 +29,7 @@ __attribute__((noinline)) static void prefetch_elements(struct keyspace *const *
         if (likely(rq->spec->element == 0) || rq->spec->element >= rq->argc) continue;
         struct record *r = db_peek(ks[k], &rq->key);
         if (r == NULL || !(r->flags & RECORD_OUT))
-            continue; /* packed and inline: it is here already */
+            continue; /* A small value is inside the record, which is already cached. */
         record[n] = r;
         hash[n] = hash_bytes(rq->argv[rq->spec->element]);
         value_prefetch_bucket(r, hash[n++]);
@@ -41,8 +43,8 @@ __attribute__((noinline)) static void prefetch_elements(struct keyspace *const *
         value_prefetch_overflow(record[k], hash[k]);
 }
 
-/* The slot heads were asked for while parsing; now sweep by sweep the buckets, the records, and for the few
- * keys that lie in an overflow bucket that bucket's record. */
+/* The slots were prefetched during parsing. This prefetches the buckets, then the records, and
+ * then the records of the few keys in overflow buckets. */
 __attribute__((flatten)) void prefetch__group(struct worker *w, const struct queued *q, uint32_t n)
 {
     assert_slow(n <= PREFETCH_GROUP);
@@ -51,7 +53,7 @@ __attribute__((flatten)) void prefetch__group(struct worker *w, const struct que
     uint32_t keys = 0, more = 0, elements = 0;
     for (uint32_t i = 0; i < n; i++) {
         if (q[i].conn == NULL && q[i].known.hashes != NULL)
-            continue; /* gather.c loads more of them at once */
+            continue; /* gather.c prefetches these keys itself. */
         ks[keys] = keyspace_of(w, &q[i].rq);
         if (ks[keys] == NULL) {
             if (q[i].conn == NULL && q[i].rq.argc == 0) multishard__prefetch(q[i].part_here);

@@ -1,26 +1,27 @@
-/* SCAN over several shards. Each shard walks its own slots and ends with a cursor at the first slot of the next one; a client
- * that asked for more than there was gets the rest of its COUNT from there, in the same reply. So COUNT over the number of
- * keys gives all of them and cursor 0, as many clients expect. Where the next shard cannot be asked at once the reply ends:
- * fewer keys and a cursor are always right. */
+/* SCAN over several shards, coordinated by the connection's worker. Each shard walks its own
+ * slots and ends with a cursor at the next shard's first slot. If COUNT is not used up, the scan
+ * continues there within the same reply. So a COUNT above the number of keys returns them all
+ * with cursor 0, as many clients expect. If the next shard cannot be asked at once, the reply
+ * ends early, which SCAN always allows. */
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/multishard_priv.h"
 #include "shard/db/cursor.h"
 
-#define COUNT_PRESET 10 /* shard/cmd/scan_args.c */
+#define COUNT_PRESET 10 /* The default COUNT, as in shard/cmd/scan_args.c. */
 #define TEXT_MAX NUM_I64_TEXT_MAX
 
 struct scan {
     const struct cmd_spec *spec;
-    struct bytes *argv; /* the client's, then COUNT and what is left of it */
+    struct bytes *argv; /* The client's arguments, plus a COUNT with the number still wanted. */
     uint32_t argc;
     uint32_t wire_bytes;
     uint8_t db, access;
     uint64_t cursor;
     int64_t left, found;
-    struct buf keys; /* as they stand in the replies */
-    bool failed;     /* keys is an error */
-    uint32_t asked;  /* shard */
-    size_t bytes;    /* then argv, and what its views show */
+    struct buf keys; /* The keys found so far, in RESP. */
+    bool failed;     /* `keys` holds an error reply instead. */
+    uint32_t asked;  /* The shard that is being asked. */
+    size_t bytes;    /* Size of the allocation, including argv and the arguments' bytes. */
     char cursor_text[TEXT_MAX], left_text[TEXT_MAX];
 };
 
@@ -33,11 +34,11 @@ uint32_t dispatch__shard_of_cursor(const struct worker *w, const struct request 
 {
     uint64_t cursor;
     if (rq->argc < 2 || !num_parse_u64(rq->argv[1], &cursor))
-        return w->index; /* the command replies the error */
+        return w->index; /* The command itself replies the error. */
     return shard_of(cursor, w->shard.count);
 }
 
-/* The last one counts. What is no number is for the shard to refuse. */
+/* Returns the last COUNT given. The shard refuses one that is not a number. */
 static int64_t count_of(const struct request *rq)
 {
     int64_t count = COUNT_PRESET, v;
@@ -87,7 +88,7 @@ static struct request request_of(const struct scan *s)
                             .access = s->access};
 }
 
-/* "*2", the cursor as a bulk string, "*n", n keys. */
+/* Parses a shard's reply: "*2", the cursor as a bulk string, "*n", and n keys. */
 static void take_keys(struct scan *s, struct bytes wire)
 {
     int64_t count, digits;
@@ -103,12 +104,13 @@ static void take_keys(struct scan *s, struct bytes wire)
     s->left -= count;
 }
 
-/* The reply of the shard that was asked. True: the next one is to be asked. */
+/* Takes in a shard's reply. Returns true if the next shard should be asked. */
 static bool takes_more(struct scan *s, struct bytes wire, uint32_t shards)
 {
     assert(wire.len > 0 && !s->failed && s->asked < shards);
     if (wire.data[0] == '-') {
-        if (s->found > 0) return false; /* the cursor leads to where it failed */
+        /* Return the keys found so far. The cursor leads back to the shard that failed. */
+        if (s->found > 0) return false;
         s->failed = true;
         buf_add_bytes(&s->keys, wire);
         return false;
@@ -137,7 +139,7 @@ static void write_reply(const struct scan *s, struct reply *reply)
     reply_raw(reply, buf_bytes(&s->keys));
 }
 
-/* ---- of a connection */
+/* ---- SCAN from a connection */
 
 static void end(struct conn *c, uint32_t number, struct merge *m)
 {
@@ -150,7 +152,7 @@ static void end(struct conn *c, uint32_t number, struct merge *m)
     buf_free(&out);
 }
 
-/* On its own shard, or in place on one that sleeps. */
+/* Runs one step on this shard or on a borrowed one. */
 static void run(struct worker *w, struct conn *c, const struct scan *s, struct reply *reply)
 {
     assert(s->asked == w->index || (w->borrowed >> s->asked & 1));
@@ -175,7 +177,8 @@ static bool run_here(struct worker *w, struct conn *c, struct merge *m)
     return more;
 }
 
-/* Nothing that has all keys to itself is under way there. */
+/* True if this thread can scan that shard now: it is ours or borrowed, and no transaction has
+ * locked all its keys. */
 static bool may_run_here(struct worker *w, const struct conn *c, uint32_t shard)
 {
     struct wait wait = {.mode = SCHED_READ, .conn_id = c->id};
@@ -183,14 +186,14 @@ static bool may_run_here(struct worker *w, const struct conn *c, uint32_t shard)
     return sched_is_empty(&w->shard.sched) || !wait__must(w, &wait);
 }
 
-/* The shard whose turn it is, and those behind it. */
+/* Continues the scan on the current shard and the following ones. */
 static void go_on(struct worker *w, struct conn *c, uint32_t number, struct merge *m)
 {
     assert(worker_is_self(w) && c->worker == w);
     bool more = true;
     while (more && may_run_here(w, c, m->scan->asked))
         more = run_here(w, c, m);
-    borrow__give_back(w); /* this need not be a batch, which would do it in its end */
+    borrow__give_back(w); /* This may run outside a batch, whose end would give the shards back. */
     if (more && m->scan->asked != w->index && backpressure__has(w, m->scan->asked)) {
         struct request rq = request_of(m->scan);
         message__send_request(w, m->scan->asked, &rq, c, number, 0);
@@ -224,7 +227,7 @@ void scan__part(struct conn *c, uint32_t number, struct merge *m, struct bytes w
         end(c, number, m);
 }
 
-/* ---- while the other shards are paused */
+/* ---- SCAN on held shards */
 
 void scan__run_all(struct cross *cross, const struct request *rq, uint32_t shard,
                    struct reply *reply)

@@ -1,9 +1,12 @@
-/* Scripts run side by side. Each holds the shards of its declared keys, and takes another shard when it turns out to want a key
- * there: it roams. It runs on the worker of its connection, or on the thread of its one shard if that thread is at work.
+/* Placement of scripts, which run in parallel. Each holds the shards of its declared keys, and
+ * takes another shard if it turns out to need a key there: it roams. A script runs on its
+ * connection's worker, or on the thread of its one shard if that thread is busy.
  *
- * Two scripts that have written and want each other's shards could neither go on nor be undone. So a script needs the node's one
- * right to roam before it writes or waits for a shard, unless it holds all shards or its text shows that it keeps to its declared
- * keys. Up to then it can be run again, which happens when it is in the way of another thread while it waits for the right. */
+ * Two scripts that have written and need each other's shards would deadlock, since neither can
+ * be undone. So a script needs the node's single right to roam before it writes or waits for a
+ * shard. It is exempt if it holds all shards, or if its text shows that it keeps to its declared
+ * keys. Until it has the right it can be restarted, which happens if it blocks another thread
+ * while waiting for the right. */
 #include "node/commands.h"
 #include "node/dispatch/admit.h"
 #include "node/dispatch/borrow.h"
@@ -52,7 +55,8 @@ bool script__take_right_soon(struct worker *w)
     return true;
 }
 
-/* In the middle of a script. False: it is in the way, or has waited long. */
+/* Takes the right in the middle of a script. Returns false if the script blocks another thread
+ * or has waited too long. */
 static bool take_right_inside(struct worker *w, bool may_repeat)
 {
     assert(!w->script.again);
@@ -65,9 +69,10 @@ static bool take_right_inside(struct worker *w, bool may_repeat)
     return true;
 }
 
-/* ---- what a running script asks for */
+/* ---- callbacks for a running script */
 
-/* In a sandbox of TXN a script may use its declared keys only. */
+/* Called before a script's first effect. In a TXN sandbox it needs no right, because it may use
+ * only its declared keys. */
 static bool script_commits(struct shard *s)
 {
     struct worker *w = worker_self();
@@ -98,7 +103,8 @@ static void end_widened(struct worker *w, struct gate *gate_out)
     w->script.widened = false;
     cross__tx_end(w);
     cross__end(w, w->cross.mask, gate_out);
-    (void)slab_use(w->shard.slab); /* it may have been another's shard */
+    /* cross__end() selected the home shard's allocator, which may not be ours. */
+    (void)slab_use(w->shard.slab);
 }
 
 bool script__end_here(struct worker *w)
@@ -113,7 +119,8 @@ bool script__end_here(struct worker *w)
     return widened;
 }
 
-/* MONITOR would show the commands of a script twice if it ran again. */
+/* True if MONITOR is active. A restarted script would show its commands twice, so scripts then
+ * take the right in advance. */
 static bool is_monitored(void)
 {
     return atomic_load_explicit(&node.monitors, memory_order_relaxed) != 0;
@@ -161,20 +168,21 @@ static void run_in_place(struct worker *w, struct conn *c, struct request *rq, u
         shard_count_error(&w->shard, reply.out->data + start, reply.out->len - start);
     if (likely(!w->script.again)) gate_reply(c, &gate, &reply, start);
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
-    /* Its messages go before those that the connection publishes next. */
+    /* Give the shard back now if the script published, so that its messages precede the
+     * connection's next ones. */
     if (unlikely(published) || (w->borrowed != 0 && !borrow__keep(w))) borrow__give_back(w);
 }
 
-/* Messages keep their order only if they leave through one worker. So a script that may publish to somebody has the worker of its
- * connection as its home, like PUBLISH. */
+/* True if the script may publish to a subscriber. Messages stay in order only if they leave
+ * through one worker, so its home must then be the connection's worker, as for PUBLISH. */
 static bool may_be_heard(const struct request *rq)
 {
     return unlikely(atomic_load_explicit(&push_channels, memory_order_relaxed) != 0) &&
            (rq->spec->flags & MAY_WRITE);
 }
 
-/* A thread in a script cannot run its parts of transactions, which a roaming script may have to wait for. So its own shard must
- * be free of key locks. */
+/* A thread inside a script cannot run its parts of transactions, which a roaming script may wait
+ * for. So a script runs directly on this thread only if its own shard has no key locks. */
 static void place(struct worker *w, struct conn *c, struct request *rq, uint64_t shards)
 {
     uint32_t shard = shards == 0 ? w->index : (uint32_t)__builtin_ctzll(shards);
@@ -192,7 +200,8 @@ static void place(struct worker *w, struct conn *c, struct request *rq, uint64_t
 void script__place(struct worker *w, struct conn *c, struct request *rq)
 {
     uint64_t shards = node.shards == 1 ? 1 : dispatch__shards_of(w, rq);
-    if (unlikely(c->pends_count > 0) && shards == 0) { /* it may want any key */
+    /* A script without declared keys may use any key. */
+    if (unlikely(c->pends_count > 0) && shards == 0) {
         dispatch__stall(w, c, CONN_WAIT_ORDER);
         return;
     }
@@ -200,7 +209,8 @@ void script__place(struct worker *w, struct conn *c, struct request *rq)
     rq->access = c->session.access;
     for (bool first = !is_monitored();; first = false) {
         if (unlikely(!first) && !script__take_right_soon(w)) {
-            c->skip_batch = w->batch_id; /* others are served; it comes again in the next pass */
+            /* Serve other clients, and retry in the next loop iteration. */
+            c->skip_batch = w->batch_id;
             return;
         }
         if (likely(!(c->flags & CONN_CLOSING))) place(w, c, rq, shards);
@@ -209,7 +219,7 @@ void script__place(struct worker *w, struct conn *c, struct request *rq)
     }
 }
 
-/* Commands of the node's that look at no connection. */
+/* Runs a connection command that needs no connection, for a script. Returns false for any other. */
 bool script_run_here(struct shard *s, const struct request *rq, struct reply *reply)
 {
     (void)s;

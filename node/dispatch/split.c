@@ -1,5 +1,6 @@
-/* DEL, MGET, MSET …: the keys (with what follows each, up to step) are dealt to their shards. KEYS, FLUSHALL …:
- * every shard gets the same. */
+/* Splits a command over shards, on the connection's worker. For DEL, MGET, MSET and the like,
+ * each shard gets its keys with their values. For KEYS, FLUSHALL and the like, every shard gets
+ * the whole command. */
 #include "node/config/config.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/multishard_priv.h"
@@ -72,7 +73,8 @@ static struct multishard_plan plan_of(const struct worker *w, const struct conn 
                                     .merge = m};
 }
 
-/* With more arguments the threads of the shards are done sooner side by side. */
+/* With more arguments, the shards' own threads finish sooner in parallel than one thread that
+ * borrows them. */
 #define IN_PLACE_ARGS_MAX 256u
 
 static bool runs_in_place(struct worker *w, const struct request *rq, const struct deal *d)
@@ -87,11 +89,12 @@ bool split__keys(struct worker *w, struct conn *c, struct request *rq, uint32_t 
     uint32_t first = (uint32_t)spec->keys.first, step = (uint32_t)spec->keys.step;
     struct deal d UNINITIALIZED;
     *shard_out = w->index;
-    /* A wrong number of arguments (MSET k) is the command's to refuse. */
+    /* The command itself refuses a wrong number of arguments, as in "MSET k". */
     if ((rq->argc - first) % step != 0 || w->shard.count == 1) return false;
     split__count(w, rq, &d);
     *shard_out = d.only;
-    /* Behind reads that are under way it ends in their order, wherever its keys lie. */
+    /* After optimistic reads in flight, it must finish in order with them, even if its keys are
+     * on one shard. */
     bool in_order = config.strict_order && c->gathers_count > 0, reads = gather__may(rq);
     if (d.used <= 1 && !in_order) return false;
     if (backpressure__must_wait_for_parts(w, c, d.keys)) return true;
@@ -137,7 +140,7 @@ bool split__everywhere(struct worker *w, struct conn *c, struct request *rq)
     struct deal d = {.used = 0};
     if (w->shard.count == 1) return false;
     if (backpressure__must_wait_for_parts(w, c, NULL)) return true;
-    if (c->txns > 0) { /* it shares keys with all of them */
+    if (c->txns > 0) { /* It shares keys with every transaction in flight. */
         dispatch__stall(w, c, CONN_WAIT_ORDER);
         return true;
     }

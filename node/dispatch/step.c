@@ -1,5 +1,6 @@
-/* A step on one shard runs where a command of that shard would: here, on the borrowed shard, or on that shard's thread. A step on
- * several runs here while they are held. */
+/* Runs a step (step.h). A step on one shard runs where a command for that shard would: on this
+ * worker's shard, on a borrowed shard, or on that shard's thread. A step on several shards runs
+ * on the connection's worker while it holds them. */
 #include "node/dispatch/step.h"
 
 #include "node/dispatch/borrow.h"
@@ -35,7 +36,8 @@ static void run_in_place(struct conn *c, struct step *s, struct worker *owner)
     (void)slab_use(own);
     if (owner != w) {
         owner->running = NULL;
-        gate_add(&hold, &owner->shard); /* a very large commit begins to gate */
+        /* A very large commit can make the shard's replies wait for its WAL. */
+        gate_add(&hold, &owner->shard);
     } else if (shard_gate(&w->shard) > c->gate_lsn) {
         c->gate_lsn = shard_gate(&w->shard);
     }
@@ -65,7 +67,7 @@ static bool run_held(struct conn *c, struct step *s)
     return true;
 }
 
-/* ---- on the thread of its shard */
+/* ---- on the thread of the step's shard */
 
 static void run_granted(struct worker *w, void *arg, bool refused)
 {
@@ -83,7 +85,7 @@ static void run_granted(struct worker *w, void *arg, bool refused)
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
 }
 
-/* It comes after the transactions over several shards that are under way here. */
+/* Runs the step after the multi-shard transactions in flight here. */
 static void arrive(struct worker *w, struct everywhere *ask, void *arg)
 {
     struct step *s = arg;

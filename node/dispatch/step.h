@@ -1,28 +1,32 @@
-/* node/dispatch/step.h: a function that answers a request and needs some shards to itself: a command of TXN, or its commit. */
+/* node/dispatch/step.h: a step is a function that answers a request and needs exclusive use of
+ * some shards. TXN uses steps for its commands and its commit. */
 #ifndef MOON_NODE_DISPATCH_STEP_H
 #define MOON_NODE_DISPATCH_STEP_H
 
 #include "node/worker.h"
 
 struct step {
-    uint64_t shards; /* not none */
+    uint64_t shards; /* Mask of the shards that it needs; never 0. */
     bool writes;
-    bool here; /* it runs on the connection's thread even if its one shard is at work */
-    /* On any thread, whose worker is w. */
+    bool here; /* Run it on the connection's thread, even if its one shard is busy. */
+    /* Does the work, on any worker's thread. w is that thread's worker. */
     void (*run)(struct step *s, struct worker *w, struct reply *reply);
-    /* Before it waits or travels: it copies what it has borrowed from the request. */
+    /* Called before the step waits or goes to another thread. It must copy what it has borrowed
+     * from the request. */
     void (*detach)(struct step *s);
-    /* On the connection's thread, which may have closed the connection; also if an error was replied instead of `run`. */
+    /* Called at the end on the connection's thread, even if the connection has closed or an
+     * error was replied instead of calling `run`. */
     void (*done)(struct step *s);
 
-    /* step.c */
+    /* The remaining fields are private to step.c. */
     struct everywhere *ask;
     struct for_conn asker;
     struct buf out;
     struct reply reply;
 };
 
-/* All earlier requests of c are answered. False: c stalls, and the request comes again. */
+/* Starts a step. All earlier requests of c must be answered. Returns false if c was stalled; the
+ * request is then parsed again later. */
 bool step_start(struct conn *c, const struct cmd_spec *spec, struct step *s);
 
 #endif

@@ -1,26 +1,28 @@
-/* Commands of one shard that meet keys which a transaction over several shards has spoken for: they wait in its
- * queues (shard/exec/sched), with their own copy of the request, and the shard runs other work meanwhile. */
+/* Single-shard commands whose keys a multi-shard transaction has locked. They wait in the lock
+ * queues (shard/exec/sched.h) with their own copy of the request, while the shard's thread runs
+ * other work. */
 #include "node/dispatch/multishard_priv.h"
 
-/* Of one connection, of its own shard; then it is not parsed until they have run. Those of peers are bounded by
- * the mailboxes' credit. */
+/* The most waiting commands of one local connection; beyond that it is not parsed until they
+ * have run. The mailboxes' credit bounds those from other workers. */
 #define WAITS_MAX 64u
-#define WAIT_BYTES_MAX (64u << 10) /* a larger request waits alone */
+/* A larger request is queued only if no other of its connection waits. */
+#define WAIT_BYTES_MAX (64u << 10)
 
 struct parked {
-    struct sched_entry entry; /* first */
+    struct sched_entry entry; /* Must be first: a granted entry is cast back. */
     wait_run *run;
     void *job;
 };
 
-/* Spread out: numbers of connections are small. Apart from keys by their top bit only if chance has it, which
- * merely lets two wait for each other. */
+/* Spreads the small connection ids over 64 bits, like key hashes. A collision with a key only
+ * causes an unneeded wait. */
 uint64_t wait__order(uint64_t conn_id)
 {
     return (conn_id + 1) * 0x9E3779B97F4A7C15u | 1;
 }
 
-/* An argument without bytes begins where the next one does. */
+/* Compares lengths too, because an empty argument starts at the same address as the next one. */
 static bool is_same(struct bytes a, struct bytes b)
 {
     return a.data == b.data && a.len == b.len;
@@ -75,10 +77,11 @@ void wait__granted(struct worker *w, struct sched_entry *e)
 
 /* ---- one request */
 
-struct job { /* then the arguments: views, and their bytes if they are not in q.block */
+/* A waiting request. Its argv follows, and then the arguments' bytes unless they are in q.block. */
+struct job {
     struct queued q;
     size_t bytes;
-    uint32_t conn_index, pend; /* of a connection of this worker */
+    uint32_t conn_index, pend; /* For a connection of this worker. */
     uint64_t conn_id;
 };
 
@@ -112,7 +115,7 @@ static void run_here(struct worker *w, void *arg, bool refused)
     assert(w->txn.waits > 0 && w->part_reply.len == 0);
     struct job *j = arg;
     struct conn *c = dispatch__conn(w, j->conn_index, j->conn_id);
-    if (c != NULL) { /* else nobody asks any more, and nothing was begun */
+    if (c != NULL) { /* If the client has gone, the request is dropped. */
         struct reply reply = {.out = &w->part_reply, .proto = j->q.proto};
         w->running = c;
         if (refused)
@@ -177,7 +180,7 @@ bool wait__peer(struct worker *w, const struct queued *q)
     assert(q->conn == NULL && q->from != w->index);
     struct wait wait = {.conn_id = q->conn_id};
     if (q->rq.spec->spread == SPREAD_SCRIPT) {
-        wait.mode = SCHED_ALL_WRITE; /* it may use more keys than it says */
+        wait.mode = SCHED_ALL_WRITE; /* A script may use keys that it has not declared. */
         write_batch__rest(w);
     } else
         wait__add_keys(w, &wait, &q->rq);

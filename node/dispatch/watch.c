@@ -1,14 +1,16 @@
-/* WATCH and UNWATCH. Each shard notes changes of its own watched keys under the watcher's number, and EXEC asks those shards
- * (multi.c). The connection's worker tells a shard in place if it sleeps, else by a message. */
+/* WATCH and UNWATCH. Each shard records changes to its watched keys under the watcher's number,
+ * and EXEC asks those shards (multi.c). The connection's worker borrows a sleeping shard to
+ * register keys, and sends a message to a busy one. */
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/multi_priv.h"
 #include "node/dispatch/multishard_priv.h"
 
 #define NO_MEMORY "OOM out of memory: the allocator refused to watch these keys"
 
-/* ---- forgetting */
+/* ---- unwatching */
 
-/* It hears of it when there is room for the message: numbers are not used twice, so late is not wrong. */
+/* Queues an unwatch for another shard, to be sent when there is mailbox space. A delay is
+ * harmless, because watcher numbers are never reused. */
 static void unwatch_there(struct worker *w, uint32_t shard, uint64_t watcher)
 {
     assert(shard != w->index && watcher % SHARDS_MAX == w->index);
@@ -85,7 +87,8 @@ void multi__take_watch(struct worker *w, uint32_t from, const struct msg_request
     assert(worker_is_self(w) && r->argc > 0 && r->hash % SHARDS_MAX == from);
     struct arena_mark mark = arena_mark(&w->args);
     struct bytes *keys = arena_alloc(&w->args, r->argc * sizeof *keys);
-    multishard_take_posts(w); /* the client may have seen other parts of these transactions */
+    /* Run pending transaction parts first, because the client may have seen their other parts. */
+    multishard_take_posts(w);
     message__read_args(r->block, keys, r->argc);
     struct bytes answer = watch_here(w, r->hash, r->db, keys, r->argc);
     arena_rewind(&w->args, mark);
@@ -125,7 +128,7 @@ static void watch_there(struct conn *c, uint32_t shard, uint32_t pend, const str
     message__send_part(c, shard, &r);
 }
 
-/* The keys of one shard among those of a WATCH, in w->args. */
+/* Copies the keys of a WATCH that belong to one shard into `keys`, and returns their number. */
 static uint32_t keys_of_shard(struct worker *w, const struct call *call, uint32_t shard,
                               struct bytes *keys)
 {
@@ -156,7 +159,8 @@ void watch__run(struct call *call)
     for (uint32_t i = 1; i < call->argc; i++)
         shards |= UINT64_C(1) << slot_shard(slot_of_key(call->argv[i]), w->shard.count);
     m->watched |= shards;
-    /* Not at one moment: a change after the first has heard of it and before the last has is one all the same. */
+    /* The shards start watching at different moments. That is safe, because each key is watched
+     * before the reply leaves. */
     struct merge *merge = merge__new(SPREAD_ALL_OK, w->shard.count, 0, c->session.proto);
     merge->left = (uint32_t)__builtin_popcountll(shards);
     uint32_t pend = conn_pend(c, merge->left, merge);

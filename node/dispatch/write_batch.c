@@ -1,24 +1,28 @@
-/* Writes of one pipeline whose keys lie on several shards go as one transaction (multishard.c), for pipeline-order strict: each shard
- * runs its own in their order while the keys of all are spoken for, so nobody sees a later one without the earlier ones. One by
- * one each would wait until those before it have run elsewhere, a message there and back for every few.
+/* Under `pipeline-order strict`, sends a pipeline's writes to several shards as one transaction
+ * (multishard.c). The connection's worker coordinates. Each shard runs its writes in order while
+ * all their keys are locked, so no client sees a later write without the earlier ones. Sent
+ * singly, the writes would need a round trip between shards at every change of shard.
  *
- * They share their moment, not their fate: each is refused, answered and logged for itself.
+ * The batch is isolated but not atomic: each write is admitted, answered and logged by itself.
  *
- * Left out is what may give a waiting client its element (BLPOP): that one comes before the next command on the key. And they
- * go one by one
+ * Writes that may serve a blocked client (BLPOP) are left out, because that client must come
+ * before the next command on the key. Batching is also suspended in two cases:
  *
- *   while somebody needs all shards to itself (scripts, EXEC over several), who would find them busy without end,
- *   where others are always in the way: transactions on the same keys follow each other by a message between shards. */
+ * - A script or a multi-shard EXEC needs shards without key locks, and would never find them so.
+ * - Batches keep conflicting, because transactions on the same keys cost a message between
+ *   shards each. */
 #include "node/config/config.h"
 #include "node/dispatch/admit.h"
 #include "node/dispatch/multishard_priv.h"
 
-#define WRITE_BATCH_CALLS_MAX 64u /* so that their keys are soon free again */
+#define WRITE_BATCH_CALLS_MAX 64u /* Kept small, so that the keys are unlocked again soon. */
 #define WRITE_BATCH_BYTES_MAX (64u << 10)
 #define REST_NS 100000000u
-#define IN_WAY_MAX 16u /* reached where four of five transactions wait for others */
+/* This conflict score is reached when more than four in five batches wait for locks. */
+#define IN_WAY_MAX 16u
 
-static _Atomic uint64_t rests_until_ns; /* by the monotonic clock */
+/* Batching is suspended until this time of the monotonic clock. */
+static _Atomic uint64_t rests_until_ns;
 
 void write_batch__rest(const struct worker *w)
 {
@@ -64,7 +68,8 @@ static bool may_begin(const struct worker *w, const struct conn *c)
 {
     if (!config.strict_order || c->unran > 0 || c->txns > 0 || c->returned_count > 0) return false;
     if (c->session.reply_mode != REPLY_ON || (c->flags & CONN_INSPECTED)) return false;
-    return !w->shard.gated; /* they would wait for the disk: answer.c, tell_ran() */
+    /* A batch would wait for the disk. Single writes do not; see tell_ran() in answer.c. */
+    return !w->shard.gated;
 }
 
 static uint32_t shard_of(const struct worker *w, const struct queued *q)
@@ -72,7 +77,8 @@ static uint32_t shard_of(const struct worker *w, const struct queued *q)
     return slot_shard(q->rq.key.slot, w->shard.count);
 }
 
-/* It, and those right behind it in the batch that go with it. 0: it is not worth it, they wait for each other once at most. */
+/* Counts q and the requests directly after it that can join its batch. Returns 0 if they change
+ * shard at most once, when batching does not pay. */
 static uint32_t count_calls(const struct worker *w, const struct conn *c, const struct queued *q)
 {
     const struct queued *end = w->batch + w->batch_count;
@@ -102,7 +108,7 @@ static void count_by_shard(const struct worker *w, const struct queued *q, uint3
     }
 }
 
-/* Of each shard its calls, in their order. */
+/* Distributes the calls to their shards, keeping their order. */
 static void deal_calls(struct worker *w, const struct queued *q, uint32_t calls, struct deal *d,
                        struct multishard_call *call, struct merge *m)
 {
