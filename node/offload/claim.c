@@ -1,15 +1,16 @@
-/* Claims on their way between workers, and at the shard of their keys. */
+/* Carries claims between workers. The shard of a claim's keys reads and pins their values on its
+ * own thread, and then returns the claim. */
 #include "node/node.h"
 #include "node/offload/offload_priv.h"
 #include "shard/types/cold.h"
 
-/* On disk. A pipeline does not bring larger values into memory before their turn. */
+/* A value that is larger on disk is not loaded before its request's turn. */
 #define READ_AHEAD_BYTES_MAX (32u << 10)
 
 struct claimed_key {
-    struct tier_pin pin; /* ready NULL: not pinned */
+    struct tier_pin pin; /* pin.ready is NULL if the value is not pinned. */
     struct claim *claim;
-    struct db_key key; /* the names follow each other in claim.names */
+    struct db_key key; /* The names are stored consecutively in claim.names. */
     uint64_t request;
 };
 
@@ -19,7 +20,7 @@ struct claim *claim__new(struct client *client, uint32_t home, uint32_t shard, u
     *claim = (struct claim){.client = client, .home = home, .shard = shard, .first = first};
     buf_init(&claim->keys, MEM_REPLY);
     buf_init(&claim->names, MEM_REPLY);
-    (void)buf_room(&claim->names, 1); /* an empty name has an address too */
+    (void)buf_room(&claim->names, 1); /* Allocate now, so that even an empty name has an address. */
     return claim;
 }
 

@@ -1,4 +1,4 @@
-/* The part of INFO memory about disk offload. */
+/* The disk offload fields of INFO memory. Any worker sums them from all shards' counters. */
 #include "node/admin/info.h"
 
 #include "node/node.h"

@@ -1,6 +1,8 @@
-/* Before a connection's first request of a batch runs, the keys of all its requests in that batch are looked up, and the
- * cold ones claimed together: a pipeline's reads overlap. Nothing has begun while it waits, so order, transactions and
- * scripts need no care. This only saves time: a value that is cold after all is read by the lookup, which blocks. */
+/* Loads cold values before requests run, on the connection's worker. Before a connection's first
+ * request in a batch, the keys of all its requests in that batch are looked up. The cold ones
+ * are claimed together, so a pipeline's disk reads overlap. No request has begun while the
+ * connection waits, so ordering, transactions and scripts are unaffected. This is only an
+ * optimization: if a value is cold after all, the lookup reads it and blocks the shard. */
 #include "node/offload/offload.h"
 
 #include "node/dispatch/borrow.h"
@@ -12,19 +14,22 @@
 #include "shard/exec/engines.h"
 
 #define RECHECK_MS 1u
-#define CLAIM_MS_MAX 2000u /* for a connection that waits for something else: BLPOP, a pause */
+/* A claim ends after this long if its connection waits for something else, such as BLPOP or a
+ * pause. */
+#define CLAIM_MS_MAX 2000u
 
 char offload_dir[PATH_MAX];
 
 struct client {
-    struct conn *conn; /* NULL: closed; it is freed when its claims are back */
+    struct conn *conn; /* NULL once closed. The client is freed when its claims have come back. */
     struct client *next;
     struct claim *granted;
     uint32_t asking;
-    uint64_t batch;      /* the last one that was looked at */
-    uint64_t seen_until; /* the last request that was */
-    uint64_t put_off;    /* this one and those behind it are looked at again in its turn; 0: none */
-    uint64_t rechecked;  /* the last one that was looked at again */
+    uint64_t batch;      /* The last batch that was checked for cold keys. */
+    uint64_t seen_until; /* The last request that was checked. */
+    /* When this request's turn comes, it and the later ones are checked again. 0 for none. */
+    uint64_t put_off;
+    uint64_t rechecked; /* The last request that was checked a second time. */
     uint64_t granted_ms;
     bool is_active, waits_for_memory;
 };
@@ -50,11 +55,11 @@ static void stall(struct worker *w, struct client *client)
     o->active = client;
 }
 
-/* ---- which keys */
+/* ---- finding the cold keys */
 
 struct survey {
     struct client *client;
-    struct claim *claims; /* one for each shard at most */
+    struct claim *claims; /* At most one per shard. */
     uint64_t request;
 };
 
@@ -69,7 +74,7 @@ static void survey_key(struct conn *c, struct survey *s, const struct db_key *ke
 {
     struct worker *w = c->worker;
     uint32_t shard = slot_shard(key->slot, w->shard.count);
-    /* All shards have the same definitions, so this one's engines can answer. */
+    /* All shards have the same definitions, so this shard's engines can answer for any key. */
     if (!reads && !engines_need_value(&w->shard, key)) return;
     if (!may_be_cold(w, shard, key)) {
         stat_bump(&offload_of(w)->memory_hits, 1);
@@ -103,7 +108,8 @@ static void survey_queued(struct conn *c, const struct request *rq, void *ctx)
     survey_request(c, rq, rq->key.db, ctx);
 }
 
-/* A command about the connection may change what the keys behind it mean. */
+/* True if looking ahead is safe for this request. A connection command such as SELECT may change
+ * what later keys mean. */
 static bool is_plain(const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
@@ -111,13 +117,14 @@ static bool is_plain(const struct request *rq)
            rq->argc >= (uint32_t)(spec->arity < 0 ? -spec->arity : spec->arity);
 }
 
-/* The request behind rq in the batch, if it is c's and may be looked at now. */
+/* Returns the request after rq in the batch, if it belongs to c and may be checked now. */
 static const struct request *next_of(const struct conn *c, const struct request *rq)
 {
     const struct worker *w = c->worker;
     size_t at = ((uintptr_t)rq - (uintptr_t)w->batch) / sizeof *w->batch + 1;
     if (at >= w->batch_count || w->batch[at].conn != c) return NULL;
-    if (workspace_is_bound(c)) return NULL; /* its keys get their prefix only in its turn */
+    /* In a workspace, a request's keys get their prefix only when its turn comes. */
+    if (workspace_is_bound(c)) return NULL;
     return is_plain(rq) && is_plain(&w->batch[at].rq) ? &w->batch[at].rq : NULL;
 }
 
@@ -155,7 +162,7 @@ static bool may_need_memory(struct conn *c, const struct request *rq)
     return needs;
 }
 
-/* A value that was resident may have gone to disk while the connection waited for others. */
+/* True if the request's value went to disk while the connection waited for other values. */
 static bool went_cold(struct worker *w, const struct client *client, const struct request *rq)
 {
     const struct conn *c = client->conn;
@@ -176,10 +183,12 @@ static bool admit(struct conn *c, struct request *rq)
     struct offload *o = offload_of(w);
     if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return true;
     struct client *client = client_of(c);
-    /* One with pinned values goes on: they may be what fills the memory. */
+    /* Writes wait while offloading lags. A client with pinned values goes on, because those may
+     * be what fills the memory. */
     if (tier_is_behind(o->tier) && client->granted == NULL && may_need_memory(c, rq)) {
         client->waits_for_memory = true;
-        client->seen_until = 0; /* values go to disk meanwhile */
+        /* Values go to disk meanwhile, so check all keys again afterwards. */
+        client->seen_until = 0;
         stat_bump(&o->write_waits, 1);
         stall(w, client);
         return false;
@@ -213,7 +222,7 @@ void offload__granted(struct claim *claim)
     conn_unblock(client->conn, CONN_WAIT_DISK);
 }
 
-/* ---- afterwards */
+/* ---- ending claims */
 
 static void end_claims(struct client *client, uint64_t now_ms)
 {
@@ -221,7 +230,8 @@ static void end_claims(struct client *client, uint64_t now_ms)
     bool all = c == NULL || (client->asking == 0 && now_ms > client->granted_ms + CLAIM_MS_MAX);
     if (all && client->granted != NULL) client->seen_until = 0;
     for (struct claim **link = &client->granted, *claim; (claim = *link) != NULL;) {
-        /* Those under way on other shards are the last ones, and a batch at most if they are not counted singly. */
+        /* Requests still in flight on other shards are the latest ones. A write batch counts as
+         * one of them, so allow for BATCH_MAX more. */
         if (all || c->commands >= claim->last + (c->unran == 0 ? 0 : c->unran + BATCH_MAX)) {
             *link = claim->next;
             claim__end(claim);
@@ -285,7 +295,8 @@ static bool conn_may_move(struct conn *c)
     return true;
 }
 
-/* Another shard may have made the room; the next pass looks, and arms the timer again. */
+/* Another shard may have freed memory, so cause a loop iteration. That checks, and arms the
+ * timer again. */
 static void on_recheck(struct timer *t)
 {
     (void)t;

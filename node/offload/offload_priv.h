@@ -1,4 +1,5 @@
-/* node/offload/offload_priv.h: what the files of this folder share. */
+/* node/offload/offload_priv.h: what the files of this folder share. A claim belongs to one
+ * worker at a time, and travels through the workers' inboxes. */
 #ifndef MOON_NODE_OFFLOAD_OFFLOAD_PRIV_H
 #define MOON_NODE_OFFLOAD_OFFLOAD_PRIV_H
 
@@ -6,25 +7,27 @@
 #include "shard/offload/tier.h"
 #include "shard/rt/inbox.h"
 
-/* Keys of one shard that a connection's next requests need. It goes to that shard, comes back when the values are pinned in
- * memory, and goes there again when the requests have run. Requests are numbered as conn.commands counts them. */
+/* The keys on one shard that a connection's next requests need. A claim goes to that shard, and
+ * comes back when the values are pinned in memory. After the requests have run, it goes there
+ * again to unpin them. Requests are numbered by conn.commands. */
 struct claim {
     struct inbox_link link;
-    struct claim *next;    /* of its connection */
-    struct client *client; /* for the home worker only */
+    struct claim *next;    /* Links the claims of one connection. */
+    struct client *client; /* Only the home worker may access it. */
     enum { CLAIM_ASKS, CLAIM_GRANTED, CLAIM_OVER } stage;
     uint32_t home, shard;
     uint32_t pinned, unready;
-    uint64_t first, last; /* the request whose turn it is; the last one with a key here */
-    uint64_t put_off;     /* the first later one whose value is too large to read ahead; 0: none */
+    /* The request that is next to run, and the last one with a key in this claim. */
+    uint64_t first, last;
+    uint64_t put_off; /* The first later request whose value is too large to read ahead, or 0. */
     struct buf keys, names;
 };
 
-struct offload { /* of a worker */
+struct offload { /* Per-worker state. */
     struct tier *tier;
-    struct client *active; /* those that have claims, or wait for memory */
+    struct client *active; /* The clients that have claims or wait for memory. */
     struct timer recheck;
-    uint64_t memory_hits, disk_hits, write_waits; /* others read them with stat_get() */
+    uint64_t memory_hits, disk_hits, write_waits; /* Other threads read these with stat_get(). */
     _Alignas(64) struct inbox claims;
 };
 

@@ -1,4 +1,4 @@
-/* Settings of disk offload. */
+/* The settings of disk offload. */
 #include "node/config/rows.h"
 #include "node/offload/offload.h"
 #include "shard/offload/stats.h"

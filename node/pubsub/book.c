@@ -1,5 +1,6 @@
-/* Sets are open hash tables without marks for what was dropped: those behind a gap move up. The book has chains, whose number
- * grows by one with each page (linear hashing): the next chain in turn gives half of its pages away. */
+/* An idset is an open-addressing table without tombstones: a deletion shifts later entries back.
+ * A book uses linear hashing: it adds one chain per new page, by splitting the next chain in
+ * turn. Neither has a lock. */
 #include "node/pubsub/book.h"
 
 #include "shard/base/assert.h"
@@ -70,7 +71,8 @@ bool idset_drop(struct idset *s, uint64_t id)
     uint32_t mask = s->cap - 1, gap = (uint32_t)(e - s->at);
     for (uint32_t i = (gap + 1) & mask; s->at[i].id != 0; i = (i + 1) & mask) {
         uint32_t home = place_of(s->at[i].id, s->cap);
-        if (((i - home) & mask) < ((i - gap) & mask)) continue; /* it would not be found there */
+        /* Moving it to the gap would put it before its home position. */
+        if (((i - home) & mask) < ((i - gap) & mask)) continue;
         s->at[gap] = s->at[i];
         gap = i;
     }
@@ -87,7 +89,8 @@ void idset_free(struct idset *s)
 
 /* ---- the book */
 
-/* Of the chains there are. Those behind the greatest power of two hold the pages that the first ones gave away. */
+/* Returns the chain for a hash. Chains beyond the largest power of two were split off from the
+ * first ones. */
 static inline uint32_t chain_of(const struct book *b, uint64_t hash)
 {
     uint32_t half = 1u << (31 - __builtin_clz(b->chains));

@@ -1,28 +1,33 @@
-/* node/pubsub/book.h: names, and who is entered under each: channels and their subscribers, keys and those who keep a copy.
- * Used by one thread at a time. */
+/* node/pubsub/book.h: a book is a hash table from names to sets of ids, and a page is one of its
+ * entries. It maps channels to their subscribers, and keys to the clients that cache them. It
+ * has no lock, so only one thread may use it at a time. */
 #ifndef MOON_NODE_PUBSUB_BOOK_H
 #define MOON_NODE_PUBSUB_BOOK_H
 
 #include "shard/base/attr.h"
 #include "shard/base/bytes.h"
 
-/* ---- a set of numbers, each with something beside it. One takes no memory of its own, as most have no more. */
+/* ---- idset: a set of ids, each with one value. Most sets have one entry, which is stored
+ * inline. */
 struct entry {
-    uint64_t id; /* not 0 */
+    uint64_t id; /* Never 0. */
     uint64_t with;
 };
 struct idset {
-    uint32_t count, cap; /* cap 0: `one` */
+    uint32_t count, cap; /* If cap is 0, the entry is in `one`. */
     union {
         struct entry one;
-        struct entry *at; /* by hash, id 0: free */
+        struct entry *at; /* An open-addressing table. An id of 0 marks a free place. */
     };
 };
-struct entry *idset_find(struct idset *s, uint64_t id); /* NULL: not there. Until the next change */
-bool idset_add(struct idset *s, uint64_t id, uint64_t with); /* false: it was there */
-bool idset_drop(struct idset *s, uint64_t id);               /* false: it was not */
+/* Returns the entry, valid until the set changes, or NULL. */
+struct entry *idset_find(struct idset *s, uint64_t id);
+/* Returns false if the id was already there. */
+bool idset_add(struct idset *s, uint64_t id, uint64_t with);
+bool idset_drop(struct idset *s, uint64_t id); /* Returns false if the id was not there. */
 void idset_free(struct idset *s);
-/* All of them in any order: for (uint32_t i = 0; (e = idset_next(s, &i)) != NULL;). Not across a change. */
+/* Iterates in no particular order; the set must not change meanwhile:
+ *   for (uint32_t i = 0; (e = idset_next(s, &i)) != NULL;) */
 static inline const struct entry *idset_next(const struct idset *s, uint32_t *i)
 {
     if (s->cap == 0) return (*i)++ < s->count ? &s->one : NULL;
@@ -33,10 +38,10 @@ static inline const struct entry *idset_next(const struct idset *s, uint32_t *i)
     return NULL;
 }
 
-/* ---- the book. It grows page by page: no insertion takes long. */
+/* ---- book: it grows by one chain at a time, so no insertion has to rehash the whole table. */
 struct page {
     struct page *next;
-    uint64_t hash; /* hash_bytes() of the name */
+    uint64_t hash; /* hash_bytes() of the name. */
     struct idset who;
     uint32_t len;
     uint8_t name[];
@@ -49,10 +54,12 @@ static inline struct bytes page_name(const struct page *p)
 {
     return bytes_view(p->name, p->len);
 }
-struct page *book_find(const struct book *b, uint64_t hash, struct bytes name); /* NULL: none */
-/* The same; makes it. NULL: no memory. Who enters nobody then closes it again. */
+/* Returns the page of that name, or NULL. */
+struct page *book_find(const struct book *b, uint64_t hash, struct bytes name);
+/* Finds or creates a page. Returns NULL if memory runs out. If the caller adds no id to a new
+ * page, it must close the page again. */
 MUST_CHECK struct page *book_open(struct book *b, uint64_t hash, struct bytes name);
-void book_close(struct book *b, struct page *p); /* with all who are entered; p is gone */
-/* All pages: for (uint32_t i = 0; i < b->chains; i++) for (p = b->chain[i]; p != NULL; p = p->next). */
+void book_close(struct book *b, struct page *p); /* Removes and frees a page with all its ids. */
+/* To visit all pages, follow `next` from each of b->chain[0 … b->chains - 1]. */
 
 #endif

@@ -1,26 +1,27 @@
-/* PUBLISH reaches the subscribers of all nodes, SPUBLISH those of the publisher's group. Workers append messages to an
- * outbox; the ctl thread takes all that has gathered as one batch for cluster/control/broadcast.h; on the other node worker 0
- * publishes the messages of a batch. As in Redis a node without a link misses them. */
+/* Pub/sub across a cluster. PUBLISH reaches the subscribers of all nodes, and SPUBLISH those of
+ * the publisher's group. Workers append messages to an outbox, and the control thread sends its
+ * contents as one batch (cluster/control/broadcast.h). On the receiving node, worker 0 publishes
+ * them. As in Redis, a disconnected node misses messages. */
 #include "cluster/control/broadcast.h"
 #include "node/cluster/cluster.h"
 #include "node/pubsub/channels.h"
 #include "node/pubsub/pubsub_priv.h"
 
-struct record_head { /* channel and message follow */
+struct record_head { /* The channel and the message follow this header. */
     uint32_t sharded, channel_bytes, message_bytes;
 };
 
 static struct {
     pthread_mutex_t lock;
-    struct loop *loop;   /* NULL: closed */
-    struct buf batch[2]; /* by `sharded` */
+    struct loop *loop;   /* The control thread's event loop, or NULL while it is closed. */
+    struct buf batch[2]; /* Indexed by `sharded`. */
     bool posted;
     struct loop_post post;
 } outbox = {.lock = PTHREAD_MUTEX_INITIALIZER};
-static struct broadcast broadcast;   /* the ctl thread's */
-static _Atomic size_t arrived_bytes; /* that worker 0 has yet to publish */
+static struct broadcast broadcast;   /* It belongs to the control thread. */
+static _Atomic size_t arrived_bytes; /* Bytes received that worker 0 has yet to publish. */
 
-/* ---- out */
+/* ---- sending */
 
 void cluster_publish(const struct worker *w, bool sharded, struct bytes channel,
                      struct bytes message)
@@ -59,7 +60,7 @@ static void take_outbox(struct loop_post *post, struct loop *l)
         if (batch[i].len > 0) broadcast_add(&broadcast, batch[i], i == 1);
 }
 
-/* ---- in */
+/* ---- receiving */
 
 struct arrival {
     struct cluster_answer answer;
@@ -86,8 +87,8 @@ static void publish_batch(struct cluster_answer *answer, struct worker *w)
 
 static void arrives(struct buf batch)
 {
-    if (atomic_load(&arrived_bytes) >=
-        BROADCAST_BACKLOG_BYTES) { /* worker 0 is held up, by a script perhaps */
+    /* Drop the batch if worker 0 is held up, perhaps by a script. */
+    if (atomic_load(&arrived_bytes) >= BROADCAST_BACKLOG_BYTES) {
         buf_free(&batch);
         return;
     }
@@ -97,7 +98,7 @@ static void arrives(struct buf batch)
     cluster_answer(&a->answer);
 }
 
-/* ---- the part */
+/* ---- hooks on the control thread */
 
 static void set_loop(struct loop *l)
 {

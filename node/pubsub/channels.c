@@ -1,5 +1,6 @@
-/* A message is made once for each worker with subscribers, which tells them: its bytes are the same in both protocols but for the
- * first. */
+/* Delivers published messages. The publisher sends one push to each worker that has subscribers,
+ * and that worker formats it once for all of them. RESP2 and RESP3 differ only in the first
+ * byte. */
 #include "node/pubsub/channels.h"
 
 #include "node/commands.h"
@@ -9,10 +10,11 @@
 #include "node/workspace/workspace.h"
 #include "shard/base/hash.h"
 
-#define KEEP_BYTES (16u << 10) /* of buffers for messages */
+#define KEEP_BYTES (16u << 10) /* A larger message buffer is freed after use. */
 
-struct pubsub {             /* of a worker */
-    struct buf said, heard; /* a message while it is made, and while it is told */
+struct pubsub { /* Per-worker state. */
+    /* Scratch buffers for a message being published, and one being delivered. */
+    struct buf said, heard;
 };
 
 static struct pubsub *pubsub_of(const struct worker *w)
@@ -21,19 +23,20 @@ static struct pubsub *pubsub_of(const struct worker *w)
 }
 
 struct message {
-    uint64_t hash; /* of the channel */
+    uint64_t hash; /* Hash of the channel. */
     enum channel_kind kind;
-    uint32_t channel_at,
-        channel_len; /* in the rest: channel and message as bulk strings, the same in both protocols */
+    /* Where the channel's name is in the bytes that follow: the channel and the message as bulk
+     * strings. */
+    uint32_t channel_at, channel_len;
 };
 
 struct delivery {
     struct worker *worker;
     enum channel_kind kind;
-    struct bytes channel, payload; /* the latter as a bulk string */
+    struct bytes channel, payload; /* `payload` is already a RESP bulk string. */
 };
 
-/* Subscribers in a workspace get pattern and channel without its prefix. */
+/* Subscribers in a workspace get the pattern and channel without its prefix. */
 static void write_message(struct buf *wire, const struct page *p, const struct delivery *d,
                           bool bound)
 {
@@ -48,7 +51,7 @@ static void write_message(struct buf *wire, const struct page *p, const struct d
     reply_raw(&reply, d->payload);
 }
 
-/* The protocols differ by the first byte. */
+/* Sends the message to a page's subscribers. Only its first byte depends on the protocol. */
 static void tell_page(void *delivery, const struct page *p)
 {
     const struct delivery *d = delivery;
@@ -124,7 +127,7 @@ bool channel_run_in_script(struct shard *s, const struct request *rq, struct rep
     return true;
 }
 
-/* ---- the part */
+/* ---- module hooks */
 
 static bool open_part(struct worker *w)
 {
@@ -150,7 +153,8 @@ static bool init(void)
     return true;
 }
 
-/* What c or a neighbour published before c unsubscribes is still for c, and arrives in the next pass. */
+/* Pending pushes are delivered in the next loop iteration. Delay a subscriber's request once, so
+ * that it gets the messages published before it unsubscribes. */
 static bool admit_after_pushes(struct conn *c, struct request *rq)
 {
     if (!(rq->spec->flags & CMD_WHILE_SUBSCRIBED) || !push_waits(c->worker) ||

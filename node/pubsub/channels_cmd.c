@@ -1,20 +1,21 @@
-/* SUBSCRIBE and its family, PUBLISH, PUBSUB. */
+/* The commands SUBSCRIBE, UNSUBSCRIBE and their variants, PUBLISH and PUBSUB. They run on the
+ * connection's worker, and use the subscription tables in subscribers.c. */
 #include "node/commands.h"
 #include "node/pubsub/channels.h"
 #include "node/pubsub/pubsub_priv.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/glob.h"
 
-/* ---- SUBSCRIBE, UNSUBSCRIBE: each channel is answered by a push of its own */
+/* ---- SUBSCRIBE and UNSUBSCRIBE: each channel gets its own confirmation */
 
-/* Shard channels are counted apart. */
+/* Returns the count for a confirmation. Shard channels are counted separately from the others. */
 static int64_t count_shown(const struct conn *c, enum channel_kind kind)
 {
     if (kind == CHANNEL_SHARD) return channel_count(c, kind);
     return (int64_t)channel_count(c, CHANNEL_PLAIN) + channel_count(c, CHANNEL_PATTERN);
 }
 
-/* `name` NULL: of none. */
+/* Replies one confirmation. `name` is NULL if there was nothing to unsubscribe from. */
 static void confirm(struct call *c, enum channel_kind kind, const char *word,
                     const struct bytes *name)
 {
@@ -122,7 +123,7 @@ void channel__spublish(struct call *c)
 
 struct listing {
     struct reply *reply;
-    const struct bytes *pattern; /* NULL: all */
+    const struct bytes *pattern; /* NULL lists all channels. */
     struct bytes scope;
     int64_t count;
 };

@@ -1,4 +1,5 @@
-/* Shards tell only of classes that somebody wants (shard.events), so that each command pays for a look. */
+/* Publishes keyspace events, on the thread that ran the command. A shard reports only the
+ * classes in shard.events, so a command pays one test when notifications are off. */
 #include "node/pubsub/events.h"
 
 #include <stdio.h>
@@ -23,7 +24,7 @@ static void publish(const struct exec_event *e, struct bytes scope, const char *
     arena_rewind(arena, mark);
 }
 
-/* ---- about fields */
+/* ---- events on hash fields */
 
 static void add_counted(struct buf *out, struct bytes text)
 {
@@ -95,7 +96,7 @@ static void on_event(void *ctx, const struct exec_event *e)
     tell(e, BYTES_LIT(""));
     struct bytes scope = scope_of(e->key.name);
     if (scope.len == 0) return;
-    struct exec_event inside = *e; /* once more, on the channels of the key's workspace */
+    struct exec_event inside = *e; /* Publish it again, on the channels of the key's workspace. */
     inside.key.name = scope_strip(e->key.name);
     tell(&inside, scope);
 }

@@ -1,17 +1,21 @@
-/* node/pubsub/events.h: keyspace events as messages of channels (notify-keyspace-events). */
+/* node/pubsub/events.h: keyspace notifications (notify-keyspace-events). The thread that changed
+ * a key publishes its events as pub/sub messages. */
 #ifndef MOON_NODE_PUBSUB_EVENTS_H
 #define MOON_NODE_PUBSUB_EVENTS_H
 
 #include <stdint.h>
 
-/* Beside the classes of enum notify_class: by which channel they are told. */
-#define EVENTS_BY_KEY (1u << 0)  /* __keyspace@<db>__:<key>: the event */
-#define EVENTS_BY_NAME (1u << 1) /* __keyevent@<db>__:<event>: the key */
-/* Those about fields of a hash. "fields" are <length>:<field>, with commas between. */
-#define FIELDS_BY_KEY (1u << 18)   /* __subkeyspace@<db>__:<key>: <event>|fields */
-#define FIELDS_BY_NAME (1u << 19)  /* __subkeyevent@<db>__:<event>: <length>:<key>|fields */
-#define FIELDS_BY_ITEM (1u << 20)  /* __subkeyspaceitem@<db>__:<key>\n<field>: the event */
-#define FIELDS_BY_EVENT (1u << 21) /* __subkeyspaceevent@<db>__:<event>|<key>: fields */
+/* These bits join those of enum notify_class, and select the channels to publish on. */
+#define EVENTS_BY_KEY (1u << 0)  /* Publishes the event on __keyspace@<db>__:<key>. */
+#define EVENTS_BY_NAME (1u << 1) /* Publishes the key on __keyevent@<db>__:<event>. */
+/* Events on hash fields. <fields> is a comma-separated list of <length>:<field>. */
+#define FIELDS_BY_KEY (1u << 18) /* Publishes <event>|<fields> on __subkeyspace@<db>__:<key>. */
+/* Publishes <length>:<key>|<fields> on __subkeyevent@<db>__:<event>. */
+#define FIELDS_BY_NAME (1u << 19)
+/* Publishes the event on __subkeyspaceitem@<db>__:<key>\n<field>. */
+#define FIELDS_BY_ITEM (1u << 20)
+/* Publishes <fields> on __subkeyspaceevent@<db>__:<event>|<key>. */
+#define FIELDS_BY_EVENT (1u << 21)
 #define EVENTS_BY_ANY                                                                              \
     (EVENTS_BY_KEY | EVENTS_BY_NAME | FIELDS_BY_KEY | FIELDS_BY_NAME | FIELDS_BY_ITEM |            \
      FIELDS_BY_EVENT)
@@ -20,6 +24,7 @@ struct events_opts {
     uint32_t wanted;
 };
 extern struct events_opts events_opts;
-void events_apply(void); /* they are others now, and all shards rest; also before there are any */
+/* Applies a changed events_opts. Call it while all shards are paused, or before they exist. */
+void events_apply(void);
 
 #endif

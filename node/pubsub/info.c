@@ -1,4 +1,5 @@
-/* Parts of INFO about channels and what clients are told of keys. */
+/* The INFO fields about pub/sub and client tracking. They come from atomic counters, so any
+ * worker may write them. */
 #include "node/admin/info.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracked.h"

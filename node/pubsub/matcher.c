@@ -1,5 +1,6 @@
-/* A text can only match a pattern if it has the pattern's literal beginning and end. So one look-up for each pair of such
- * lengths finds all candidates. Patterns with wildcards at both ends are candidates for every text. */
+/* A text can match a pattern only if it has the pattern's literal head and tail. So one lookup
+ * for each distinct pair of head and tail lengths finds all candidates. A pattern with wildcards
+ * at both ends is a candidate for every text. */
 #include "node/pubsub/matcher.h"
 
 #include "shard/base/glob.h"
@@ -23,7 +24,7 @@ static struct shape shape_of(bool globs, struct bytes name)
     while (s.head < name.len && !is_special(name.data[s.head]))
         s.head++;
     for (size_t i = s.head; i < name.len; i++) {
-        /* Where a class or an escape ends is for glob_match() to say. */
+        /* Only glob_match() knows where a class or an escape ends, so use no tail. */
         if (name.data[i] == '[' || name.data[i] == '\\') return (struct shape){.head = s.head};
         s.tail = is_special(name.data[i]) ? 0 : s.tail + 1;
     }

@@ -1,21 +1,24 @@
-/* node/pubsub/matcher.h: finds the patterns that match a channel, or the prefixes of a key, without trying all of them. Used by
- * one thread at a time, or read by several. */
+/* node/pubsub/matcher.h: finds the patterns that match a channel, or the prefixes of a key,
+ * without trying all of them. Several threads may read a matcher at once, but a change needs
+ * exclusive access. */
 #ifndef MOON_NODE_PUBSUB_MATCHER_H
 #define MOON_NODE_PUBSUB_MATCHER_H
 
 #include "node/pubsub/book.h"
 
 struct matcher {
-    /* Pages that begin and end with the same literal bytes are one group, which holds their addresses. */
+    /* Names with the same literal head and tail form a group, which holds their pages'
+     * addresses. */
     struct book groups;
-    /* The pairs of lengths that these beginnings and ends have, each with its number of pages. */
+    /* The distinct pairs of head and tail lengths, each with its number of pages. */
     struct idset shapes;
 };
 
-/* `globs`: the names of this matcher are patterns, else prefixes. The page stays where it is until it is dropped. False: no memory. */
+/* Adds a page, which must stay at its address until it is dropped. `globs` says whether this
+ * matcher's names are patterns or prefixes. Returns false if memory runs out. */
 MUST_CHECK bool matcher_add(struct matcher *m, bool globs, const struct page *p);
 void matcher_drop(struct matcher *m, bool globs, const struct page *p);
-/* `each` must not change the matcher. */
+/* Calls `each` for every page whose name matches `text`. `each` must not change the matcher. */
 void matcher_each(const struct matcher *m, bool globs, struct bytes text,
                   void (*each)(void *ctx, const struct page *p), void *ctx);
 

@@ -1,5 +1,6 @@
-/* MONITOR: connections that are told of every command that runs, on any shard. While there is none it costs nothing.
- * Lines are written by the worker that runs the command, and told once per pass. */
+/* MONITOR: streams every command of every shard to the monitoring connections. It costs nothing
+ * while there are none. The worker that admits a command formats its line, and sends its lines
+ * once per loop iteration. */
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
 #include "node/pubsub/book.h"
@@ -7,9 +8,9 @@
 
 #define KEEP_BYTES (64u << 10)
 
-struct monitors {     /* of a worker */
-    struct idset who; /* connections that listen: id → index */
-    struct buf lines; /* of this pass */
+struct monitors {     /* Per-worker state. */
+    struct idset who; /* The monitoring connections, from id to index. */
+    struct buf lines; /* The lines of this loop iteration. */
 };
 
 static struct monitors *monitors_of(const struct worker *w)
@@ -22,7 +23,7 @@ static bool monitor_on(void)
     return unlikely(atomic_load_explicit(&node.monitors, memory_order_relaxed) != 0);
 }
 
-/* ---- a line */
+/* ---- formatting a line */
 
 static void add_quoted(struct buf *out, struct bytes arg)
 {
@@ -45,7 +46,8 @@ static void add_quoted(struct buf *out, struct bytes arg)
 
 static void add_line(struct worker *w, const char *from, uint8_t db, const struct request *rq)
 {
-    /* Scripts have the flag because Redis tells of them by itself, ahead of what they call. */
+    /* Scripts have CMD_SKIP_MONITOR only because Redis reports them separately, before their
+     * calls. They are shown. */
     if (rq->spec->flags & CMD_ADMIN) return;
     if ((rq->spec->flags & CMD_SKIP_MONITOR) && rq->spec->spread != SPREAD_SCRIPT) return;
     struct buf *out = &monitors_of(w)->lines;
@@ -68,7 +70,8 @@ static void add_queued(struct conn *c, const struct request *rq, void *ctx)
 static void monitor_request(struct worker *w, struct conn *c, const struct request *rq)
 {
     if (c->monitored == c->commands || c->session.user == ACL_NODE) return;
-    if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return; /* it is queued */
+    /* A queued command is shown at EXEC. */
+    if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return;
     c->monitored = c->commands;
     multi_each_of_exec(c, rq, add_queued, NULL);
     add_line(w, c->peer, c->session.db, rq);
@@ -79,7 +82,7 @@ static void monitor_call(struct worker *w, const struct request *rq)
     add_line(w, "lua", rq->key.db, rq);
 }
 
-/* ---- telling */
+/* ---- delivery */
 
 static void hear(struct worker *w, struct bytes lines)
 {
@@ -99,7 +102,7 @@ static void end_pass(struct worker *w)
     if (lines->cap > KEEP_BYTES) buf_free(lines);
 }
 
-/* ---- who listens */
+/* ---- the monitoring connections */
 
 static bool monitor_is(const struct conn *c)
 {
@@ -121,7 +124,8 @@ static void begin_part(struct worker *w, void *arg, struct buf *out)
     conn_inspect_all(w);
 }
 
-/* Who has gone meanwhile has left already. */
+/* Registers the connection before asking the workers. If it closes meanwhile, monitor_leave()
+ * removes it. */
 static void run_monitor(struct call *c)
 {
     struct conn *conn = call_conn(c);
@@ -129,7 +133,7 @@ static void run_monitor(struct call *c)
         reply_error(c->reply, "ERR MONITOR isn't allowed for DENY BLOCKING client");
         return;
     }
-    if (monitor_is(conn)) { /* Redis says nothing, too */
+    if (monitor_is(conn)) { /* Redis does not reply either. */
         return;
     }
     (void)idset_add(&monitors_of(conn->worker)->who, conn->id, conn->index);
@@ -146,7 +150,7 @@ static const struct cmd_spec rows[] = {
 
 const struct cmd_table monitor_cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
-/* ---- the part */
+/* ---- module hooks */
 
 static bool open_part(struct worker *w)
 {
@@ -163,7 +167,8 @@ static void close_part(struct worker *w)
 static bool admit(struct conn *c, struct request *rq)
 {
     if (!monitor_on()) return true;
-    if (dispatch_waits_for_pushes(c->worker, c)) return false; /* reads are told, too */
+    /* With MONITOR even reads create pushes, so they too wait for the backlog. */
+    if (dispatch_waits_for_pushes(c->worker, c)) return false;
     monitor_request(c->worker, c, rq);
     return true;
 }

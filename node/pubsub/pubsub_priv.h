@@ -1,4 +1,4 @@
-/* node/pubsub/pubsub_priv.h: what the files of this folder share. */
+/* node/pubsub/pubsub_priv.h: what the files of this folder share. Workers call these functions. */
 #ifndef MOON_NODE_PUBSUB_PUBSUB_PRIV_H
 #define MOON_NODE_PUBSUB_PUBSUB_PRIV_H
 
@@ -6,10 +6,11 @@
 #include "shard/exec/spec.h"
 
 /* ---- channels_cmd.c */
-void channel__publish(struct call *c); /* PUBLISH */
+void channel__publish(struct call *c); /* Runs PUBLISH. */
 void channel__spublish(struct call *c);
 
-/* In cluster mode: a published message goes on to all other nodes; a sharded one to those of this group. */
+/* In cluster mode, forwards a published message to all other nodes, or a sharded one to the
+ * other members of this group. */
 void cluster_publish(const struct worker *w, bool sharded, struct bytes channel,
                      struct bytes message);
 

@@ -1,4 +1,4 @@
-/* Settings of channels, keyspace events and what clients are told of keys. */
+/* The settings of keyspace notifications and client tracking. */
 #include "node/config/rows.h"
 #include "node/pubsub/events.h"
 #include "node/pubsub/tracked.h"
@@ -7,7 +7,7 @@
     (NOTIFY_GENERIC | NOTIFY_STRING | NOTIFY_LIST | NOTIFY_SET | NOTIFY_HASH | NOTIFY_ZSET |       \
      NOTIFY_EXPIRED | NOTIFY_EVICTED | NOTIFY_STREAM | NOTIFY_MODULE | NOTIFY_ARRAY)
 
-/* In the order in which Redis shows them. */
+/* The letters of notify-keyspace-events, in the order in which Redis prints them. */
 static const struct {
     uint8_t letter;
     uint32_t events;

@@ -1,7 +1,8 @@
-/* Two books. That of a worker names the connections that have subscribed, and only its thread reads it. The register names, under
- * a lock, the workers with subscribers and how many they have: so PUBLISH knows its answer at once, wherever it runs, and tells
- * only workers that have somebody to tell. Who subscribes is in both before he is told so: nothing published from then on
- * passes him. */
+/* Subscriptions are kept at two levels. Each worker has a private table of its subscribed
+ * connections. A node-wide registry, under read-write locks, counts the subscribers on each
+ * worker. So PUBLISH knows its reply at once on any thread, and sends only to workers with
+ * subscribers. A subscriber is in both tables before it gets its confirmation, so it misses
+ * nothing published after that. */
 #include "node/pubsub/subscribers.h"
 
 #include <pthread.h>
@@ -18,7 +19,7 @@
 
 struct names {
     struct book book;
-    struct matcher matcher; /* of patterns and prefixes */
+    struct matcher matcher; /* Used only for patterns and prefixes. */
 };
 
 static bool is_matched(enum channel_kind kind)
@@ -26,7 +27,8 @@ static bool is_matched(enum channel_kind kind)
     return kind == CHANNEL_PATTERN || kind == CHANNEL_KEYS;
 }
 
-/* NULL: no memory. A page without subscribers is new. */
+/* Finds or creates a name's page. A page without subscribers is new. Returns NULL if memory runs
+ * out. */
 static struct page *open_name(struct names *n, enum channel_kind kind, uint64_t hash,
                               struct bytes name)
 {
@@ -43,9 +45,9 @@ static void close_name(struct names *n, enum channel_kind kind, struct page *p)
     book_close(&n->book, p);
 }
 
-/* ---- the register: worker + 1 → subscribers there */
+/* ---- the registry: for each name, from worker index + 1 to its number of subscribers */
 
-#define SHELVES 16u /* publishers seldom meet at one lock */
+#define SHELVES 16u /* Lock stripes, so that publishers rarely contend. */
 struct shelf {
     _Alignas(64) pthread_rwlock_t lock;
     struct names names;
@@ -56,9 +58,9 @@ struct shelf {
     }
 static struct shelf shelves[CHANNEL_KINDS][SHELVES] = {
     [0 ... CHANNEL_KINDS - 1] = {[0 ... SHELVES - 1] = SHELF}};
-static _Atomic uint64_t totals[CHANNEL_KINDS]; /* names in it */
+static _Atomic uint64_t totals[CHANNEL_KINDS]; /* Number of names in the registry. */
 
-/* All patterns, and all prefixes, are on one shelf, so that one matcher has them. */
+/* All patterns share one stripe, and so do all prefixes, because one matcher must see them all. */
 static struct shelf *shelf_of(enum channel_kind kind, uint64_t hash)
 {
     return &shelves[kind][is_matched(kind) ? 0 : hash >> 60];
@@ -148,12 +150,13 @@ void channels_each(enum channel_kind kind, void (*each)(void *ctx, struct bytes 
 
 /* ---- subscriptions */
 
-struct subscribers {                   /* of a worker */
-    struct names names[CHANNEL_KINDS]; /* connection's id → its index */
+struct subscribers {                   /* Per-worker state. */
+    struct names names[CHANNEL_KINDS]; /* Each page maps a connection's id to its index. */
 };
-struct subscriptions { /* of a connection: addresses of pages of its worker's books */
+/* Per-connection state: the addresses of its pages in the worker's tables. */
+struct subscriptions {
     struct idset of[CHANNEL_KINDS];
-    uint64_t waited; /* which of its requests has */
+    uint64_t waited; /* The conn.commands of the last request that channel_waits_once() delayed. */
 };
 
 static struct names *names_of(const struct worker *w, enum channel_kind kind)
@@ -174,7 +177,8 @@ void subscribers_matching(const struct worker *w, enum channel_kind kind, struct
     matcher_each(&names_of(w, kind)->matcher, kind == CHANNEL_PATTERN, text, each, ctx);
 }
 
-static struct subscriptions *subscriptions_of(const struct conn *c) /* NULL: none so far */
+/* Returns NULL if c has no subscriptions. */
+static struct subscriptions *subscriptions_of(const struct conn *c)
 {
     return c->part[CONN_PART(subscribers)];
 }
@@ -219,7 +223,7 @@ enum channel_outcome channel_subscribe(struct conn *c, enum channel_kind kind, s
     return CHANNEL_NEW;
 }
 
-/* The connection's own set no longer has p. */
+/* Removes c from page p and from the registry. The caller removes p from c's own set. */
 static void leave(struct conn *c, enum channel_kind kind, struct page *p)
 {
     (void)idset_drop(&p->who, c->id);
@@ -262,7 +266,8 @@ void channel_leave_kind(struct conn *c, enum channel_kind kind,
 {
     if (subscriptions_of(c) == NULL) return;
     struct idset *own = &subscriptions_of(c)->of[kind];
-    const struct idset all = *own; /* only the count changes until the end */
+    /* Iterate over a copy. Only own->count changes until the set is freed. */
+    const struct idset all = *own;
     const struct entry *e;
     for (uint32_t i = 0; (e = idset_next(&all, &i)) != NULL;) {
         struct page *p = (struct page *)(uintptr_t)e->id;
@@ -280,9 +285,9 @@ static void channel_leave_all(struct conn *c)
         channel_leave_kind(c, kind, NULL, NULL);
 }
 
-/* ---- the part */
+/* ---- module hooks */
 
-/* Without the names, which others may share. */
+/* The names are not counted, because other connections may share them. */
 static size_t conn_bytes(const struct conn *c)
 {
     const struct subscriptions *s = subscriptions_of(c);
@@ -292,7 +297,8 @@ static size_t conn_bytes(const struct conn *c)
     return bytes;
 }
 
-/* In RESP2 a message looks like a reply: clients that get some may send only what is answered in the same form. */
+/* In RESP2 a message looks like a reply, so a subscriber may send only commands whose replies
+ * have the form of messages. */
 static bool admit(struct conn *c, struct request *rq)
 {
     if (c->session.proto != 2 || (rq->spec->flags & CMD_WHILE_SUBSCRIBED) || !channel_any(c))

@@ -1,5 +1,6 @@
-/* node/pubsub/subscribers.h: who has subscribed to what, on any worker: channels, patterns of channels, shard channels, and
- * prefixes of keys (CLIENT TRACKING … BCAST). */
+/* node/pubsub/subscribers.h: the subscriptions on all workers: to channels, channel patterns,
+ * shard channels, and key prefixes (CLIENT TRACKING … BCAST). Each section below says which
+ * threads may call it. */
 #ifndef MOON_NODE_PUBSUB_SUBSCRIBERS_H
 #define MOON_NODE_PUBSUB_SUBSCRIBERS_H
 
@@ -12,29 +13,34 @@ enum channel_kind { CHANNEL_PLAIN, CHANNEL_PATTERN, CHANNEL_SHARD, CHANNEL_KEYS,
 enum channel_outcome { CHANNEL_NEW, CHANNEL_HAD, CHANNEL_NOMEM };
 enum channel_outcome channel_subscribe(struct conn *c, enum channel_kind kind, struct bytes name);
 bool channel_unsubscribe(struct conn *c, enum channel_kind kind, struct bytes name);
-uint32_t channel_count(const struct conn *c, enum channel_kind kind); /* its subscriptions */
+/* Returns c's number of subscriptions of that kind. */
+uint32_t channel_count(const struct conn *c, enum channel_kind kind);
 void channel_each_of(const struct conn *c, enum channel_kind kind,
                      void (*each)(void *ctx, struct bytes name), void *ctx);
-/* `left`, unless it is NULL, is called for each name once channel_count() no longer counts it. */
+/* Ends all of c's subscriptions of that kind. `left`, unless it is NULL, is called for each name
+ * once channel_count() no longer counts it. */
 void channel_leave_kind(struct conn *c, enum channel_kind kind,
                         void (*left)(void *ctx, struct bytes name), void *ctx);
-bool channel_any(const struct conn *c); /* it gets messages: prefixes do not count */
-bool channel_waits_once(
-    struct conn *c); /* true once for each request of c, if it has subscriptions */
+/* True if c subscribes to a channel or pattern. Key prefixes do not count. */
+bool channel_any(const struct conn *c);
+/* If c has subscriptions, returns true at the first call for each of its requests. */
+bool channel_waits_once(struct conn *c);
 
-/* ---- of all workers, on any thread */
+/* ---- totals over all workers, on any thread */
 uint64_t channels_total(enum channel_kind kind);
 uint64_t channel_subscribers(enum channel_kind kind, struct bytes name);
 void channels_each(enum channel_kind kind, void (*each)(void *ctx, struct bytes name), void *ctx);
 
-/* ---- telling them: first who is to hear of it, then on each of these workers its own */
+/* ---- delivery: any thread collects the audience, and each worker in it then finds its own
+ * subscribers */
 struct audience {
-    uint64_t subscribers, workers; /* the latter as bits */
+    uint64_t subscribers, workers; /* The number of subscribers, and the mask of their workers. */
 };
 void audience_add(struct audience *a, enum channel_kind kind, uint64_t hash, struct bytes name);
-/* Patterns, or prefixes, that match the text. */
+/* Adds the subscribers of the patterns or prefixes that match `text`. */
 void audience_add_matching(struct audience *a, enum channel_kind kind, struct bytes text);
-/* On w's thread: the pages of these names, which hold connection's id → its index. NULL: it has no subscriber here. */
+/* On w's thread: these two find pages that map each subscriber's connection id to its index. The
+ * first returns NULL if the name has no subscriber on w. */
 const struct page *subscribers_find(const struct worker *w, enum channel_kind kind, uint64_t hash,
                                     struct bytes name);
 void subscribers_matching(const struct worker *w, enum channel_kind kind, struct bytes text,

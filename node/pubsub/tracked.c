@@ -1,5 +1,6 @@
-/* A connection is entered before it reads, so a change from then on finds it: the message arrives behind the reply, and at worst
- * says that something changed which was read new already. */
+/* The tracking table, shared by all threads under striped mutexes. A connection is recorded
+ * before it reads, so every later change finds it. The invalidation arrives after the reply. At
+ * worst it is for a change that the read has already seen. */
 #include "node/pubsub/tracked.h"
 
 #include <pthread.h>
@@ -9,12 +10,12 @@
 #include "node/push.h"
 #include "shard/base/hash.h"
 
-#define SHELVES 64u /* threads seldom meet at one lock */
+#define SHELVES 64u /* Lock stripes, so that threads rarely contend. */
 struct shelf {
     _Alignas(64) pthread_mutex_t lock;
-    struct book book; /* connection's id → its worker and index */
-    uint64_t items;   /* connections on its pages */
-    uint32_t at;      /* chain to be trimmed next */
+    struct book book; /* For each key, from a connection's id to its worker and index. */
+    uint64_t items;   /* Connection entries on all its pages. */
+    uint32_t at;      /* The next chain to trim. */
 };
 static struct shelf shelves[SHELVES] = {[0 ... SHELVES - 1] = {.lock = PTHREAD_MUTEX_INITIALIZER}};
 static _Atomic uint64_t keys, items;
@@ -37,14 +38,14 @@ uint64_t tracked_items(void)
     return atomic_load_explicit(&items, memory_order_relaxed);
 }
 
-/* ---- telling */
+/* ---- invalidating */
 
 static inline uint64_t pack(const struct for_conn *c)
 {
     return (uint64_t)c->home << 32 | c->index;
 }
 
-/* One message for each worker with readers: who, then the key. */
+/* Sends one message to each worker with readers. It lists those readers and then the key. */
 static void tell(struct worker *w, const struct idset *who, struct bytes key, uint64_t by)
 {
     const struct entry *e;
@@ -70,7 +71,7 @@ static void tell(struct worker *w, const struct idset *who, struct bytes key, ui
     buf_free(&body);
 }
 
-/* The page is gone; its readers are the caller's. */
+/* Removes a page and returns its readers, which the caller must free. */
 static struct idset take_page(struct shelf *s, struct page *p)
 {
     struct idset who = p->who;
@@ -96,9 +97,9 @@ void tracked_changed(struct worker *w, uint64_t hash, struct bytes key, uint64_t
     idset_free(&who);
 }
 
-/* ---- reading */
+/* ---- recording reads */
 
-/* False: no memory. */
+/* Returns false if memory runs out. */
 static bool enter(const struct for_conn *who, uint64_t hash, struct bytes key)
 {
     struct shelf *s = shelf_of(hash);
@@ -117,7 +118,8 @@ static bool enter(const struct for_conn *who, uint64_t hash, struct bytes key)
 
 void tracked_read(struct worker *w, const struct for_conn *who, struct bytes key)
 {
-    if (!enter(who, hash_bytes(key), key)) { /* it must not keep what nobody watches */
+    /* Without a table entry, invalidate at once so that the client does not cache the value. */
+    if (!enter(who, hash_bytes(key), key)) {
         struct idset one = {.count = 0};
         (void)idset_add(&one, who->id, pack(who));
         tell(w, &one, key, 0);
@@ -126,9 +128,9 @@ void tracked_read(struct worker *w, const struct for_conn *who, struct bytes key
         tracked_trim(w);
 }
 
-/* ---- the limit */
+/* ---- the size limit */
 
-/* Takes some page out. False: there is none on this shelf. */
+/* Invalidates an arbitrary key of this stripe. Returns false if it has none. */
 static bool trim_one(struct worker *w, struct shelf *s)
 {
     (void)pthread_mutex_lock(&s->lock);
@@ -150,7 +152,7 @@ static bool trim_one(struct worker *w, struct shelf *s)
     return true;
 }
 
-#define TRIM_MAX 256u /* in one go */
+#define TRIM_MAX 256u /* The most keys invalidated by one call. */
 
 void tracked_trim(struct worker *w)
 {
@@ -162,7 +164,7 @@ void tracked_trim(struct worker *w)
     }
 }
 
-/* ---- all at once: the pages are taken away, and freed in slices */
+/* ---- emptying the table: its pages are detached at once and freed in slices */
 
 struct old_pages {
     struct old_pages *next;
@@ -173,7 +175,8 @@ void tracked_forget_all(struct tracked_old *old)
 {
     for (uint32_t i = 0; i < SHELVES; i++) {
         struct shelf *s = &shelves[i];
-        if (s->book.pages == 0) continue; /* who comes now reads after the change */
+        /* No lock is needed: a reader that is being added now reads after the change. */
+        if (s->book.pages == 0) continue;
         struct old_pages *o = mem_alloc(MEM_CONN, sizeof *o);
         uint64_t readers = 0;
         (void)pthread_mutex_lock(&s->lock);

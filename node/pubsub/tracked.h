@@ -1,21 +1,25 @@
-/* node/pubsub/tracked.h: which connections have read which keys, and are told of their next change (CLIENT TRACKING without
- * BCAST). Databases are not told apart, as in Redis. Any thread. */
+/* node/pubsub/tracked.h: the tracking table of CLIENT TRACKING without BCAST. It records which
+ * connections have read which keys, to notify them of the next change. As in Redis, it ignores
+ * database numbers. Any thread may call these functions. */
 #ifndef MOON_NODE_PUBSUB_TRACKED_H
 #define MOON_NODE_PUBSUB_TRACKED_H
 
 #include "node/worker.h"
 
 extern struct tracked_opts {
-    int64_t keys_max; /* tracking-table-max-keys; 0: any number */
+    int64_t keys_max; /* The tracking-table-max-keys setting; 0 means no limit. */
 } tracked_opts;
 
-/* Before it reads the key. w runs the request, or sent it. */
+/* Records a read. Call it before the key is read, on the worker w that runs or forwards the
+ * request. */
 void tracked_read(struct worker *w, const struct for_conn *who, struct bytes key);
-/* Tells all who have read it, and forgets them. By connection `by` (0: nobody), on the shard of w. */
+/* Sends an invalidation to all readers of the key, and forgets them. `by` is the id of the
+ * connection that changed it on w's shard, or 0. */
 void tracked_changed(struct worker *w, uint64_t hash, struct bytes key, uint64_t by);
-void tracked_trim(struct worker *w); /* keys over the limit are told as changed */
+void tracked_trim(struct worker *w); /* Shrinks the table toward its limit by invalidating keys. */
 
-/* All data is gone, and nobody is told here. What it took is freed in slices; true: there is more. */
+/* tracked_forget_all() empties the table without notifying any client, and moves its pages to
+ * `old`. tracked_free_some() frees them in slices, and returns true while more remain. */
 struct old_pages;
 struct tracked_old {
     struct old_pages *first;

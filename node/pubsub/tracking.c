@@ -1,6 +1,7 @@
-/* Every change on a shard is told by its watches (db/watch.h) while somebody tracks. Who has read a key stands in tracked.c, who
- * wants all keys of a prefix among the subscribers. Each worker tells its own connections; those of BCAST once per pass, sorted,
- * as one message for each prefix. */
+/* Sends the invalidations of CLIENT TRACKING. While any client tracks, every shard reports its
+ * changes through its watches (shard/db/watch.h). tracked.c knows the readers of each key, and
+ * subscribers.c the BCAST clients of each prefix. Each worker notifies its own connections.
+ * BCAST clients get one sorted message per prefix and loop iteration. */
 #include "node/pubsub/tracking.h"
 
 #include <pthread.h>
@@ -15,10 +16,11 @@
 
 #define KEEP_BYTES (64u << 10)
 
-struct trackings {   /* of a worker */
-    struct buf news; /* for BCAST, of this pass: struct changed and the key's name */
-    struct buf wire; /* a message while it is made */
-    bool flushed;    /* a database was emptied */
+struct trackings { /* Per-worker state. */
+    /* This iteration's changes for BCAST: each a struct changed and the key's name. */
+    struct buf news;
+    struct buf wire; /* Scratch buffer for one message. */
+    bool flushed;    /* A database was flushed. */
     struct tracked_old old;
     struct task free_task;
 };
@@ -33,7 +35,7 @@ static struct trackings *trackings_of(const struct worker *w)
     return part_state(w, tracking);
 }
 
-/* ---- a key changes, on the thread that works on its shard */
+/* ---- when a key changes, on the thread that holds its shard */
 
 static struct for_conn who_runs(const struct worker *w)
 {
@@ -75,7 +77,8 @@ static void forget_keys(struct worker *w)
     task_wake(&w->shard.reactor.tasks, &trackings_of(w)->free_task);
 }
 
-/* Each shard empties its part: the first one tells, for a client may read of the others only when all are done. */
+/* Every shard flushes its own part, but only shard 0 reports it. That suffices, because a client
+ * can read from the others only once all are done. */
 static void tell_flushed(struct worker *w)
 {
     if (w->index != 0) return;
@@ -86,7 +89,7 @@ static void tell_flushed(struct worker *w)
 
 static void on_change(void *ctx, const struct db_key *key)
 {
-    struct worker *w = ctx; /* the shard's */
+    struct worker *w = ctx; /* The worker of the key's shard, which may not be this thread's. */
     if (atomic_load_explicit(&tracking_clients, memory_order_relaxed) == 0) return;
     if (key == NULL) {
         tell_flushed(w);
@@ -102,7 +105,7 @@ void tracking_listen(struct worker *w)
     watch_all(&w->shard.watches, on_change, w);
 }
 
-/* ---- telling a connection of this worker: `keys` is an array as it goes over the wire; empty: all of them */
+/* ---- notifying a connection of this worker. `keys` is a RESP array, or empty for all keys. */
 
 static const char word[] = "invalidate", channel[] = "__redis__:invalidate";
 
@@ -124,7 +127,8 @@ static void reply_keys(struct reply *reply, struct bytes keys, struct bytes scop
     reply_later_done(reply, later, count);
 }
 
-/* In RESP2 only to somebody else than who reads, by a channel that he needs not name. */
+/* Writes an invalidation to c. In RESP2 only a REDIRECT target gets one, as a pub/sub message,
+ * if it subscribes to any channel. */
 static void deliver(struct conn *c, struct bytes keys, bool redirected)
 {
     struct buf *wire = &trackings_of(c->worker)->wire;
@@ -204,7 +208,7 @@ static void tell(struct conn *c, struct bytes keys)
     buf_free(&body);
 }
 
-/* ---- of what it has read */
+/* ---- invalidations for keys that were read */
 
 void tracking_hear_key(struct worker *w, struct bytes body)
 {
@@ -230,7 +234,7 @@ void tracking_hear_key(struct worker *w, struct bytes body)
     buf_free(&key);
 }
 
-/* ---- of prefixes, once per pass */
+/* ---- BCAST invalidations, once per loop iteration */
 
 struct change_seen {
     struct bytes key;
@@ -245,7 +249,7 @@ static int by_key(const void *a, const void *b)
     return bytes_compare(x->key, y->key);
 }
 
-/* Sorted, each key once. Views into the news. */
+/* Returns the changed keys, sorted and without duplicates. The names point into `news`. */
 static struct change_seen *changes_of(struct worker *w, uint32_t *count_out)
 {
     const struct buf *news = &trackings_of(w)->news;
@@ -265,13 +269,14 @@ static struct change_seen *changes_of(struct worker *w, uint32_t *count_out)
         if (kept == 0 || !bytes_equal(list[kept - 1].key, list[i].key))
             list[kept++] = list[i];
         else if (list[kept - 1].by != list[i].by)
-            list[kept - 1].by = 0; /* somebody else did, too */
+            list[kept - 1].by = 0; /* Another client changed it too, so NOLOOP must not hide it. */
     }
     *count_out = kept;
     return list;
 }
 
-/* An array of those that were not changed by `except`. False: there are none. */
+/* Writes an array of the keys, leaving out those that only connection `except` changed. Returns
+ * false if none remains. */
 static bool write_keys(struct buf *out, const struct change_seen *list, uint32_t n, uint64_t except)
 {
     struct reply reply = {.out = out, .proto = 3};
@@ -316,7 +321,7 @@ static int by_prefix(const void *a, const void *b)
 
 struct matches {
     struct change_seen change;
-    struct buf all; /* struct change_seen: a change for each of its prefixes */
+    struct buf all; /* One struct change_seen for each pair of change and matching prefix. */
 };
 
 static void add_match(void *ctx, const struct page *prefix)
@@ -354,7 +359,7 @@ static void tell_all_flushed(struct conn *c, void *ctx)
     if (tracking_of(c) != NULL) tell(c, bytes_view(NULL, 0));
 }
 
-/* Behind push.c, which has just heard what there is. */
+/* Runs after push.c has delivered this iteration's changes (see the order in parts.def). */
 static void go_on(struct worker *w)
 {
     struct trackings *t = trackings_of(w);
@@ -368,7 +373,7 @@ static void go_on(struct worker *w)
     if (t->news.cap > KEEP_BYTES) buf_free(&t->news);
 }
 
-/* ---- requests that read */
+/* ---- recording reads */
 
 static void read_keys(struct worker *w, const struct for_conn *who, const struct request *rq)
 {
@@ -382,9 +387,10 @@ static void read_keys(struct worker *w, const struct for_conn *who, const struct
     arena_rewind(&w->args, mark);
 }
 
-/* What scripts and EXEC read is entered one by one, as it runs. That may be on other workers, which know only for whom. */
+/* The reads of scripts and EXEC are recorded as each command runs. That may be on another
+ * worker, which knows only the connection's id, so those ids are kept in a shared set. */
 static pthread_mutex_t readers_lock = PTHREAD_MUTEX_INITIALIZER;
-static struct idset readers; /* connections for which it is */
+static struct idset readers; /* Connections whose scripts and EXECs are tracked. */
 static _Atomic uint32_t readers_count;
 
 static void set_reader(struct conn *c, bool reads)
@@ -401,7 +407,8 @@ static void set_reader(struct conn *c, bool reads)
     (void)pthread_mutex_unlock(&readers_lock);
 }
 
-/* CLIENT CACHING counts for the next request that is not CLIENT …, or for all of a transaction. */
+/* True if CLIENT CACHING applies to this request. It applies to the next one that is not a
+ * CLIENT subcommand, or to a whole transaction. */
 static bool caching_counts(const struct conn *c, struct tracking *t, const struct request *rq)
 {
     const uint32_t any = TRACKING_CACHING_YES | TRACKING_CACHING_NO;
@@ -423,17 +430,19 @@ static bool may_keep(const struct conn *c, struct tracking *t, const struct requ
     return !said || !(t->how & TRACKING_CACHING_NO);
 }
 
-/* False: the request waits for earlier ones, and comes again. */
+/* Records the keys that a request reads. Returns false if it must first wait for earlier
+ * requests. */
 static bool admit(struct conn *c, struct request *rq)
 {
     struct worker *w = c->worker;
     struct tracking *t = tracking_of(c);
     if (t == NULL || (t->how & TRACKING_BCAST)) return true;
     bool keeps = may_keep(c, t, rq);
-    if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return true; /* it is queued */
+    /* A queued command is recorded at EXEC. */
+    if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return true;
     bool runs_others = rq->spec->spread == SPREAD_SCRIPT || (c->flags & CONN_MULTI);
     if (runs_others && keeps != t->scripts) {
-        if (c->pends_count > 0) { /* a script may still be under way */
+        if (c->pends_count > 0) { /* An earlier script may still be running with the old setting. */
             c->flags |= CONN_WAIT_ORDER;
             c->skip_batch = w->batch_id;
             return false;
@@ -455,11 +464,11 @@ void tracking_leave(struct conn *c)
     mem_free(MEM_CONN, t, sizeof *t);
     c->part[CONN_PART(tracking)] = NULL;
     if (atomic_fetch_sub_explicit(&tracking_clients, 1, memory_order_relaxed) == 1)
-        forget_keys(c->worker); /* nobody keeps any */
+        forget_keys(c->worker); /* The last tracking client is gone, so empty the table. */
     conn_review(c);
 }
 
-/* ---- the part */
+/* ---- module hooks */
 
 static bool free_old(struct task *t, uint32_t budget_us)
 {
@@ -479,7 +488,7 @@ static bool open_part(struct worker *w)
 static void cron(struct worker *w, int64_t now_ms)
 {
     (void)now_ms;
-    if (w->index == 0) tracked_trim(w); /* the limit may be another one */
+    if (w->index == 0) tracked_trim(w); /* The limit may have been lowered. */
     if (w->shard.watches.hear != NULL &&
         atomic_load_explicit(&tracking_clients, memory_order_seq_cst) == 0)
         watch_all(&w->shard.watches, NULL, NULL);

@@ -1,32 +1,37 @@
-/* node/pubsub/tracking.h: connections that keep copies of keys and are told when these change (CLIENT TRACKING). */
+/* node/pubsub/tracking.h: client-side caching (CLIENT TRACKING): connections keep copies of keys
+ * and get invalidation messages when those change. A connection's tracking state belongs to its
+ * worker. */
 #ifndef MOON_NODE_PUBSUB_TRACKING_H
 #define MOON_NODE_PUBSUB_TRACKING_H
 
 #include "node/worker.h"
 
 enum tracking_how {
-    TRACKING_BCAST = 1 << 0, /* told of all keys that begin with its prefixes, whatever it read */
-    TRACKING_OPTIN = 1 << 1, /* told of what it read behind CLIENT CACHING YES */
+    TRACKING_BCAST = 1 << 0, /* Notified of all keys with its prefixes, whatever it has read. */
+    TRACKING_OPTIN = 1 << 1, /* Only reads after CLIENT CACHING YES are tracked. */
     TRACKING_OPTOUT = 1 << 2,
-    TRACKING_NOLOOP = 1 << 3, /* not of what it changed itself */
-    TRACKING_BROKEN = 1 << 4, /* who is to be told in its place is gone */
+    TRACKING_NOLOOP = 1 << 3, /* Not notified of its own changes. */
+    TRACKING_BROKEN = 1 << 4, /* The connection that it redirects to has closed. */
     TRACKING_CACHING_YES = 1 << 5,
     TRACKING_CACHING_NO = 1 << 6,
 };
-struct tracking { /* of a connection; NULL: it has asked for nothing */
+struct tracking { /* Per-connection state, which exists only while tracking is on. */
     uint32_t how;
-    bool scripts;        /* what its scripts and EXECs read is remembered, now */
-    struct for_conn to;  /* REDIRECT; id 0: none */
-    uint64_t caching_at; /* CLIENT CACHING counts for the request behind this one */
+    bool scripts;       /* The reads of its scripts and EXECs are being tracked. */
+    struct for_conn to; /* The REDIRECT target. Its id is 0 if there is none. */
+    /* CLIENT CACHING applies to the request after this value of conn.commands. */
+    uint64_t caching_at;
 };
 static inline struct tracking *tracking_of(const struct conn *c)
 {
     return c->part[CONN_PART(tracking)];
 }
 
-void tracking_leave(struct conn *c); /* CLIENT TRACKING OFF, RESET */
+/* Turns tracking off, for CLIENT TRACKING OFF, RESET and closing. */
+void tracking_leave(struct conn *c);
 
-/* ---- tracked.c: a key has changed. Then `readers` struct entry, and the key. */
+/* An invalidation from tracked.c. It is followed by `readers` times struct entry, and then the
+ * key. */
 struct tracking_news {
     uint64_t by;
     uint64_t readers;
@@ -34,8 +39,9 @@ struct tracking_news {
 void tracking_hear_key(struct worker *w, struct bytes body);
 
 /* ---- tracking_cmd.c */
-extern _Atomic uint64_t tracking_clients; /* counted before all shards listen for them */
-void tracking_listen(
-    struct worker *w); /* on its thread: from now on its shard's changes are told */
+/* Connections with tracking. One that turns it on is counted before the shards start to listen. */
+extern _Atomic uint64_t tracking_clients;
+/* Makes w's shard report its changes from now on. Call it on w's thread. */
+void tracking_listen(struct worker *w);
 
 #endif

@@ -1,4 +1,5 @@
-/* CLIENT TRACKING, TRACKINGINFO, CACHING, GETREDIR. */
+/* CLIENT TRACKING, TRACKINGINFO, CACHING and GETREDIR. They run on the connection's worker.
+ * Turning tracking on first asks all workers, so that every shard reports its changes. */
 #include <stdlib.h>
 
 #include "node/admin/client.h"
@@ -10,12 +11,12 @@
 #define OPT_MODES (TRACKING_OPTIN | TRACKING_OPTOUT)
 
 struct asked {
-    struct scope scope; /* of the connection's workspace */
+    struct scope scope; /* The connection's workspace. */
     uint64_t redirect;
     uint32_t how;
     bool on;
     uint32_t prefixes;
-    struct buf names; /* of prefixes: length, bytes */
+    struct buf names; /* The prefixes, each as a uint32_t length and its bytes. */
 };
 
 static struct asked *asked_new(void)
@@ -31,7 +32,7 @@ static void asked_free(struct asked *a)
     mem_free(MEM_CONN, a, sizeof *a);
 }
 
-/* Views into it. */
+/* Returns the prefix at *at, which points into `a`, and advances *at. */
 static struct bytes next_prefix(const struct asked *a, size_t *at)
 {
     uint32_t len;
@@ -41,7 +42,7 @@ static struct bytes next_prefix(const struct asked *a, size_t *at)
     return name;
 }
 
-/* ---- what was asked for */
+/* ---- parsing the options */
 
 static uint32_t plain_option(struct bytes word)
 {
@@ -57,7 +58,7 @@ static uint32_t plain_option(struct bytes word)
     return 0;
 }
 
-/* NULL: fine; else the error. */
+/* Parses the option at argv[*i]. Returns NULL, or the error text. */
 static const char *parse_option(const struct call *c, uint32_t *i, struct asked *a)
 {
     bool more = *i + 1 < c->argc;
@@ -91,7 +92,7 @@ static const char *parse(const struct call *c, struct asked *a)
     return a->on || bytes_is(c->argv[2], "off") ? NULL : ERR_SYNTAX;
 }
 
-/* ---- may it have that? */
+/* ---- validating the options */
 
 static const char *check_modes(const struct tracking *now, const struct asked *a)
 {
@@ -134,7 +135,7 @@ static void compare_one(void *ctx, struct bytes had)
                  (const char *)had.data);
 }
 
-/* False: replied. */
+/* Returns false after replying an error if any prefixes overlap. */
 static bool check_prefixes(struct call *c, const struct asked *a)
 {
     size_t at = 0;
@@ -157,7 +158,7 @@ static bool check_prefixes(struct call *c, const struct asked *a)
     return true;
 }
 
-/* ---- CLIENT TRACKING ON: all shards listen, and one may have the connection that is to be told */
+/* ---- CLIENT TRACKING ON: every worker starts to listen, and looks for the REDIRECT target */
 
 static void find_one(struct conn *c, void *ctx)
 {
@@ -189,7 +190,7 @@ static void subscribe(struct conn *c, const struct asked *a)
     if (a->prefixes == 0) (void)channel_subscribe(c, CHANNEL_KEYS, scope_bytes(&a->scope));
 }
 
-/* False: replied. */
+/* Returns false after replying an error. */
 static bool turn_on(struct call *c, const struct asked *a, const struct for_conn *to)
 {
     struct conn *conn = call_conn(c);
@@ -231,7 +232,8 @@ static void run_tracking(struct call *c)
     a->scope = scope_copy(workspace_scope(call_conn(c)));
     const char *error = parse(c, a);
     if (error == NULL && a->on) {
-        /* So that nobody stops to listen meanwhile; and what comes behind is told of already. */
+        /* Count the client now, so that no shard stops listening meanwhile. Its later requests
+         * wait, so that they are tracked. */
         atomic_fetch_add_explicit(&tracking_clients, 1, memory_order_seq_cst);
         call_conn(c)->flags |= CONN_WAIT_ORDER;
         worker_everywhere(c, listen_part, listening, a);
@@ -246,7 +248,7 @@ static void run_tracking(struct call *c)
     reply_ok(c->reply);
 }
 
-/* ---- the others */
+/* ---- the other subcommands */
 
 static void run_caching(struct call *c)
 {

@@ -1,22 +1,25 @@
-/* Each queue with a deadline has one timer, for the earliest. It is not postponed when that deadline goes away, so
- * a stream of POP and ACK does not touch it. Queues whose timer has fired are handled by a task, in slices. */
+/* The timers of message queues, on the thread of each queue's shard. A queue has one timer, for
+ * its earliest deadline. The timer is not postponed when that deadline goes away, so a stream of
+ * POP and ACK does not touch it. A task handles the queues whose timers have fired, in slices. */
 #include "engines/queue/dead_letters.h"
 #include "node/migration/migration.h"
 #include "node/queue/trigger.h"
 
-#define RETRY_MS 50         /* while the queue may not be changed, or its trigger still runs */
-#define RELOCATE_MS 500     /* while it is in no database of clients */
-#define SLEEP_MAX_MS 10000  /* deadlines are on the wall clock, which may be stepped */
-#define FORGET_LATE_MS 1000 /* so that deduplication ids go in batches */
+#define RETRY_MS 50 /* Retry delay while the queue may not be changed, or its trigger still runs. */
+#define RELOCATE_MS 500 /* Retry delay while the queue is in no database that clients can use. */
+/* Deadlines are on the wall clock, which may jump, so sleeps are limited. */
+#define SLEEP_MAX_MS 10000
+/* Deduplication ids are removed this much late, so that they go in batches. */
+#define FORGET_LATE_MS 1000
 #define ITEMS_PER_STEP 64u
 
 struct queue_alarm {
     struct timer timer;
-    struct queue *queue; /* NULL: freed while the alarm was in the list */
+    struct queue *queue; /* NULL if the queue was freed while the alarm was on the fired list. */
     struct shard *shard;
     int64_t at_ms;
     struct queue_alarm *next;
-    bool fired; /* it is in the list */
+    bool fired; /* The alarm is on the fired list. */
     uint8_t db;
     struct buf key;
 };
@@ -35,7 +38,8 @@ static int64_t next_deadline(const struct queue *q, int64_t now_ms)
     int64_t at_ms = q->trigger_due_ms;
     for (uint32_t state = 0; state < TIMED_STATES; state++) {
         const struct message *m = queue_first(&q->by_due[state]);
-        /* While a message is ready nobody waits, and who takes it commits the queue again. */
+        /* A message that is already due needs no timer: no consumer is waiting, and taking it
+         * commits the queue again. */
         if (m != NULL && (m->head.due_ms > now_ms || state == MESSAGE_LAST_LEASE))
             at_ms = earlier(at_ms, m->head.due_ms);
     }
@@ -50,14 +54,14 @@ static void arm(struct queue_alarm *a, int64_t at_ms)
     int64_t delay_ms = earlier(at_ms - reactor_now_ms(r), SLEEP_MAX_MS);
     a->at_ms = at_ms;
     reactor_arm(r, &a->timer, delay_ms > 0 ? (uint64_t)delay_ms : 0);
-    /* A borrowed shard would sleep past the new timer. */
+    /* If we have borrowed the shard, its thread would sleep past the new timer. */
     if (reactor_core() != r->core) reactor_wake(r);
 }
 
-/* ---- what is due */
+/* ---- handling deadlines */
 
-/* SWAPDB moves a queue without a commit. False: it waits to be freed, has expired, or lies in a database that a
- * full sync is still building. */
+/* Finds the queue's key, since SWAPDB moves a queue without a commit. Returns false if it waits
+ * to be freed, has expired, or is in a database that a full sync is still building. */
 static bool locate(struct queue_alarm *a, struct db_key *key)
 {
     const struct shard *s = a->shard;
@@ -71,7 +75,8 @@ static bool locate(struct queue_alarm *a, struct db_key *key)
     return false;
 }
 
-/* Not on a replica, during a pause or a handover of the slot, or under a transaction that holds one of the keys. */
+/* True if the queue may be changed now: not on a replica, during a pause or a slot migration, or
+ * while a transaction has locked its key or its dead-letter key. */
 static bool may_change(struct exec *x)
 {
     const struct shard *s = x->shard;
@@ -94,7 +99,8 @@ static void forget_old_ids(struct queue_edit *e)
     }
 }
 
-/* If it changes anything, the commit arms the timer for what is left. */
+/* Removes old deduplication ids, fires the trigger and moves dead letters. If that changes the
+ * queue, its commit arms the timer for the rest. */
 static void sweep(struct exec *x)
 {
     struct queue_edit e;
@@ -117,7 +123,8 @@ static void handle(struct queue_alarm *a)
         arm(a, now_ms + RELOCATE_MS);
         return;
     }
-    if (s->waiters.count != 0) waiters_ready(&s->waiters, &key); /* the next pass serves them */
+    /* The next loop iteration serves the blocked consumers. */
+    if (s->waiters.count != 0) waiters_ready(&s->waiters, &key);
     if (next_deadline(a->queue, now_ms) <= now_ms && !node_loading())
         engine_key_upkeep(s, &key, sweep);
     int64_t at_ms = next_deadline(a->queue, now_ms);
@@ -153,7 +160,7 @@ static void on_timer(struct timer *t)
     task_wake(&a->shard->reactor.tasks, &list->task);
 }
 
-/* ---- life */
+/* ---- hooks of the queue engine */
 
 /* Notes the queue's key, and arms the timer for its next deadline. */
 static void on_commit(struct queue *q, const struct exec *x, const struct db_key *key)
@@ -198,7 +205,8 @@ static bool set_hooks(struct worker *w)
                                              .pushed = queue_trigger_schedule,
                                              .freeing = on_free,
                                              .is_split = is_split};
-    if (w->index == 0) queue_hooks = &hooks; /* No worker loads data before all are open. */
+    /* This is early enough, because no worker loads data before all are open. */
+    if (w->index == 0) queue_hooks = &hooks;
     return true;
 }
 

@@ -1,5 +1,6 @@
-/* A trigger's command is sent over a socket pair to an ordinary connection of its user. So it is checked, routed and logged
- * as any client's, whatever shards it needs. */
+/* Queue triggers, on the thread of the queue's shard. A trigger's command is sent over a socket
+ * pair to an ordinary connection of the trigger's user. So it is checked, routed and logged like
+ * any client's command, whatever shards it needs. */
 #include "node/queue/trigger.h"
 
 #include <unistd.h>
@@ -13,19 +14,21 @@
 
 #define DEBOUNCE_DEFAULT_MS 1000
 #define DEPTH_MAX 8u
-#define RUNS_MAX 64u /* at once in a node: each takes two descriptors */
+/* The most trigger commands running at once in a node. Each takes two file descriptors. */
+#define RUNS_MAX 64u
 
 struct trigger_run {
-    /* Any thread reads these two, to learn whether a push comes from a trigger. */
+    /* Any thread reads these two fields, to learn whether an MQ PUSH comes from a trigger. */
     _Atomic uint64_t conn_id;
-    _Atomic uint32_t depth; /* 0: this place is free */
+    /* Length of the chain of triggers that led to this one. 0 marks a free entry. */
+    _Atomic uint32_t depth;
     struct io_stream stream;
-    struct queue *queue; /* NULL: it is gone */
+    struct queue *queue; /* NULL if the queue has been freed. */
     struct buf request;
 };
 static struct trigger_run runs[RUNS_MAX];
 
-/* The connection whose command runs on this thread. */
+/* Returns the connection whose command runs on this thread. */
 static struct for_conn queue_asker(void)
 {
     const struct worker *w = worker_self();
@@ -53,7 +56,7 @@ static void end_run(struct io_stream *s, int32_t err)
     io_stream_close(worker_self()->shard.io, s);
 }
 
-/* The first bytes of the reply tell that the command has run. */
+/* The first bytes of the reply show that the command has run. */
 static void on_reply(struct io_stream *s, const uint8_t *data, size_t len)
 {
     if (len > 3 && data[0] == '-')
@@ -100,11 +103,12 @@ static bool connect_run(struct worker *w, struct trigger_run *run, const struct 
     }
     c->session = *session;
     run->conn_id = c->id;
-    if (scope.len > 0 && workspace_bind(c, scope) != NULL) conn_close_now(c); /* it was dropped */
+    /* Binding fails if the workspace has been dropped. */
+    if (scope.len > 0 && workspace_bind(c, scope) != NULL) conn_close_now(c);
     return true;
 }
 
-/* False: it is to be tried again. */
+/* Sends the trigger's command. Returns false if that must be retried later. */
 static bool start_command(struct queue *q, const struct db_key *key, struct bytes user,
                           struct bytes words)
 {
@@ -139,7 +143,7 @@ void queue_trigger_detach(struct queue *q)
     q->trigger_run = NULL;
 }
 
-/* ---- when */
+/* ---- scheduling */
 
 static uint32_t depth_of_asker(void)
 {
@@ -165,7 +169,7 @@ void queue_trigger_schedule(struct queue_edit *e, int64_t ready_ms)
     if (due_ms < q->trigger_due_ms) queue_change(e, QUEUE_TRIGGER_DUE, &due_ms);
 }
 
-/* Nothing is pending but messages that are still delayed. */
+/* Resets the trigger, so that it is due only for the next message that is still delayed. */
 static void schedule_for_delayed(struct queue_edit *e)
 {
     const struct queue *q = e->q;
@@ -204,7 +208,8 @@ static bool may_publish(uint16_t user, struct bytes channel)
     return acl_may_all(user) || acl_check(user, &rq).denied == ACL_OK;
 }
 
-/* A trigger has either a message, or a user and a command. */
+/* True if the trigger runs a command as that user. A trigger is either a message, or a user and
+ * a command. */
 static bool runs_as(const struct queue *q, uint16_t user)
 {
     struct bytes first, rest = buf_bytes(&q->trigger);
@@ -212,7 +217,7 @@ static bool runs_as(const struct queue *q, uint16_t user)
            bytes_equal(first, bytes_of(acl_user_name(user)));
 }
 
-/* COPY is the command with the option DB. */
+/* TRAIT_DB_OPTION identifies COPY. */
 void queue_trigger_check_copied(struct queue *q, const struct exec *x)
 {
     if (x->replay || x->now_ms == 0 || x->spec == NULL ||
@@ -242,18 +247,20 @@ static const char *refuse_command(uint16_t user, const struct db_key *key, const
         return "ERR a forwarded script has no user for the trigger to run as: send MQ TRIGGER "
                "outside of the script";
     if (scope_of(key->name).len > 0)
-        return NULL; /* rights are about prefixed keys: checked when it runs */
+        /* In a workspace, rights apply to the prefixed keys, so they are checked when the
+         * command runs. */
+        return NULL;
     struct request rq = {.spec = spec, .argv = argv, .argc = argc, .key.db = key->db};
     struct acl_verdict verdict = acl_check(user, &rq);
     return verdict.denied == ACL_OK ? NULL : acl_why(user, verdict, &rq, ACL_TOPLEVEL);
 }
 
 struct trigger_args {
-    const struct bytes *words; /* as struct queue has them */
+    const struct bytes *words; /* The trigger's words, as struct queue stores them. */
     uint32_t count, options_at;
 };
 
-/* NULL, or the error. */
+/* Parses and authorizes MQ TRIGGER. Returns NULL, or the error text. */
 static const char *parse_trigger(struct exec *x, struct trigger_args *a)
 {
     uint16_t user = queue_asker().user;

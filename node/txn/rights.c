@@ -1,10 +1,12 @@
-/* An entry is a head, then each argument after its length. Values are left out: rights depend on keys, channels and option words. */
+/* The list of a TXN's writes (rights.h), on the connection's thread. Each entry is a struct
+ * head, then each argument preceded by its length. Long values are left out, because rights
+ * depend only on keys, channels and options. */
 #include "node/txn/rights.h"
 
 #include "node/commands.h"
 #include "node/worker.h"
 
-#define WORD_BYTES_MAX 24u /* A longer argument is no option word and no count of keys. */
+#define WORD_BYTES_MAX 24u /* A longer argument cannot be an option or a key count. */
 
 struct head {
     uint16_t command, user;

@@ -1,5 +1,7 @@
-/* TXN BEGIN, COMMIT and ABORT, and the requests between them. A connection has one request of its transaction under way at a
- * time, so whichever thread runs that step owns the draft. */
+/* TXN BEGIN, COMMIT and ABORT, and the requests between them. Commands run on a draft, the
+ * transaction's private copies of its keys (engines/txn). Each request is a step
+ * (node/dispatch/step.h), which may run on any worker. A connection has only one step in flight,
+ * so the thread that runs it owns the draft. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -29,24 +31,24 @@
 enum outcome { ABORTED, COMMITTED, CONFLICTED, TIMED_OUT, OUTCOMES };
 
 struct transaction {
-    struct step step; /* first */
+    struct step step; /* Must be first: the step is cast back to its transaction. */
     struct draft draft;
     struct worker *worker;
-    struct conn *conn; /* NULL: closed while a step was under way */
-    struct request rq; /* of the step */
-    struct buf args;   /* of rq, if the step is detached */
+    struct conn *conn; /* NULL if the connection left the transaction while a step was in flight. */
+    struct request rq; /* The request of the current step. */
+    struct buf args;   /* A copy of rq's arguments, if the step is detached. */
     bool read_committed, stepping, step_ok;
-    struct timer hold;    /* armed while the commit waits for a repeated search */
-    uint64_t held_at;     /* ask_releases() when that wait began */
-    enum outcome outcome; /* if it ended now */
+    struct timer hold;    /* Armed while the commit waits for a repeated search. */
+    uint64_t held_at;     /* ask_releases() when that wait began. */
+    enum outcome outcome; /* How the transaction would be counted if it ended now. */
     uint64_t used_ms, bytes;
     uint32_t refused;
     const char *first_refused;
-    struct buf writes;   /* for txn_rights_recheck() */
-    struct buf conflict; /* the reply that told of one before the commit */
+    struct buf writes;   /* The list for txn_rights_recheck(). */
+    struct buf conflict; /* The error text of a conflict that was reported before the commit. */
 };
 
-struct transactions { /* of a worker */
+struct transactions { /* Per-worker state. */
     struct shard *shard[SHARDS_MAX];
     struct draft_queues queues;
     uint64_t open, bytes, ended[OUTCOMES];
@@ -62,7 +64,7 @@ static struct transaction *txn_of(const struct conn *c)
     return c->part[CONN_PART(txn)];
 }
 
-/* ---- the end */
+/* ---- ending a transaction */
 
 static void note_use(struct transaction *t)
 {
@@ -87,7 +89,7 @@ static void end(struct transaction *t)
         t->conn->part[CONN_PART(txn)] = NULL;
         t->conn = NULL;
     }
-    if (t->stepping) return; /* step_done() comes here again */
+    if (t->stepping) return; /* step_done() calls this function again. */
     roll_back(t);
     stat_bump(&all->open, UINT64_MAX);
     if (t->outcome != TIMED_OUT) stat_bump(&all->ended[t->outcome], 1);
@@ -100,7 +102,7 @@ static void txn_reset(struct conn *c)
     if (txn_of(c) != NULL) end(txn_of(c));
 }
 
-/* COMMIT comes here only outside of a transaction. */
+/* Reached only outside a transaction, because txn_request() handles COMMIT inside one. */
 static void run_commit(struct call *call)
 {
     reply_error(call->reply, NOT_OPEN);
@@ -156,7 +158,7 @@ static void step_done(struct step *s)
         txn_refused(t->conn, t->rq.spec);
 }
 
-/* t may be gone afterwards. */
+/* Starts a step. t may be freed by the time this returns. */
 static void start(struct transaction *t, const struct request *rq, struct step step)
 {
     if (step.shards == 0) step.shards = UINT64_C(1) << t->worker->index;
@@ -223,7 +225,8 @@ static void publish(void *shard, const struct request *rq)
     (void)channel_run_in_script(shard, rq, &(struct reply){.out = &none, .muted = true});
 }
 
-/* Each command was checked by itself, against committed data. False: the refusal was replied. */
+/* Checks the whole draft against the quota, since each command was checked only against
+ * committed data. Returns false after replying the refusal. */
 static bool fits_quota(const struct draft *d, struct reply *reply)
 {
     int64_t keys, bytes;
@@ -240,7 +243,8 @@ static void commit_step(struct step *s, struct worker *w, struct reply *reply)
     uint64_t began = clock_ticks();
     if (fits_quota(d, reply) && draft_commit(d, node_txid(w), reply)) {
         if (d->documents > 1) ask_note_commit();
-        /* From a shard that has logged: messages wait for its log as the reply does. */
+        /* Publish from a shard that has logged, so that the messages wait for its WAL as the
+         * reply does. */
         draft_each_message(d, publish,
                            d->shard[__builtin_ctzll(s->writes ? d->written : s->shards)]);
         t->outcome = COMMITTED;
@@ -257,7 +261,8 @@ static void commit_step(struct step *s, struct worker *w, struct reply *reply)
     shard_count_call(&w->shard.cmd_stats[t->rq.spec->id], spent, clock_ticks_to_ns(spent));
 }
 
-/* Keys of a slot that CLUSTER SETSLOT has marked may be on either node. False: the commit was refused. */
+/* Refuses the commit and returns false if this node does not serve the slot. That includes a
+ * migrating slot, whose keys may be on either node. */
 static bool is_served_here(void *arg, uint16_t slot)
 {
     struct transaction *t = arg;
@@ -284,11 +289,13 @@ static bool admit(struct conn *c, struct request *rq)
 {
     struct worker *w = c->worker;
     if (admit__request(w, c, rq)) return txn_of(c) != NULL;
-    if (c->skip_batch != w->batch_id) txn_refused(c, rq->spec); /* else it comes again */
+    /* A stalled request was not refused. It is parsed again later. */
+    if (c->skip_batch != w->batch_id) txn_refused(c, rq->spec);
     return false;
 }
 
-/* Roles, pauses, leases and frozen slots see a commit as a command that reads, or writes, keys that it does not name. */
+/* Admits the commit as a read or a write without keys, so that roles, pauses, leases and frozen
+ * slots apply to it. */
 static bool admit_commit(struct conn *c, const struct request *rq, const struct draft *d)
 {
     struct cmd_spec spec = *rq->spec;
@@ -309,11 +316,13 @@ static void poll_hold(struct timer *timer)
         conn_unblock(t->conn, CONN_WAIT_PAUSE);
 }
 
-/* A commit waits for one release at most. True: its request comes again. */
+/* Stalls a multi-document commit while searches are being repeated (node/dispatch/ask.h), and
+ * then returns true. It waits for one release at most. */
 static bool waits_for_searches(struct transaction *t)
 {
     if (t->draft.documents < 2) return false;
-    if (t->hold.fire == NULL) t->held_at = ask_releases(); /* first, so that none is missed */
+    /* Read the counter first, so that no release is missed. */
+    if (t->hold.fire == NULL) t->held_at = ask_releases();
     if (!ask_holds_commits() || t->held_at != ask_releases()) return false;
     t->hold.fire = poll_hold;
     reactor_arm(&t->worker->shard.reactor, &t->hold, 1);
@@ -352,7 +361,8 @@ static void commit(struct transaction *t, const struct request *rq)
 
 /* ---- other requests */
 
-/* Before the read, so that no change falls between the two. False: refused. */
+/* Registers what a search or listing depends on. This comes before the read, so that no change
+ * falls between the two. Returns false after refusing the request. */
 static bool watch(struct transaction *t, const struct request *rq)
 {
     struct predicate p = predicate_of(&t->draft, rq);
@@ -372,7 +382,7 @@ static bool watch(struct transaction *t, const struct request *rq)
     return true;
 }
 
-/* It would block, or use keys that its arguments do not name. */
+/* True if the call would block, or use keys that its arguments do not name. */
 static bool has_refused_option(const struct request *rq)
 {
     if (rq->spec->spread == SPREAD_WAIT_READ) return block_read_place(rq) != 0;
@@ -380,7 +390,8 @@ static bool has_refused_option(const struct request *rq)
     return rq->argc > 4 && (rq->spec->traits & TRAIT_DB_OPTION);
 }
 
-/* A request that is unknown or has too few arguments counts as plain: admission refuses it. */
+/* Returns the request's rule inside a TXN. An unknown or too short request counts as plain,
+ * because admission refuses it anyway. */
 static enum cmd_txn rule_of(const struct request *rq)
 {
     if (rq->spec == NULL || rq->argc < (uint32_t)abs(rq->spec->arity)) return IN_TXN_PLAIN;
@@ -401,7 +412,8 @@ static bool run_admitted(struct transaction *t, struct request *rq, enum cmd_txn
     if (rule == IN_TXN_KEYS || rule == IN_TXN_PUSH) {
         step = (struct step){.run = rule == IN_TXN_KEYS ? command_step : push_step,
                              .shards = dispatch__shards_of(t->worker, rq)};
-        step.here = rq->spec->spread == SPREAD_SCRIPT; /* txn_refuses_call() needs the connection */
+        /* A script runs on this thread, because txn_refuses_call() needs the connection. */
+        step.here = rq->spec->spread == SPREAD_SCRIPT;
     } else if (rule != IN_TXN_MESSAGE) {
         if (!watch(t, rq)) return false;
         if (rule != IN_TXN_LISTING || t->draft.written == 0) return true;
@@ -530,7 +542,7 @@ static const struct cmd_spec rows[] = {
 
 const struct cmd_table txn_cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
-/* ---- the part */
+/* ---- module hooks */
 
 void transactions_info(struct info_writer *w, const struct info_sums *t)
 {
@@ -551,7 +563,8 @@ void transactions_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "txn_timeouts", sum.ended[TIMED_OUT]);
 }
 
-/* The connection stays in its transaction: else the rest of its writes would take effect one by one. */
+/* Rolls back an idle transaction. The connection stays inside it, because otherwise its
+ * remaining writes would take effect one by one. */
 static void time_out(struct conn *c, void *ctx)
 {
     struct transaction *t = txn_of(c);

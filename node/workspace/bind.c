@@ -1,4 +1,6 @@
-/* A bound connection keeps only the prefix. Each request looks the workspace up in the catalog of the connection's own shard. */
+/* Binds connections to workspaces, admits their requests, and purges dropped workspaces, on each
+ * worker's thread. A bound connection stores only the prefix. Each request looks the workspace
+ * up in the catalog of the connection's own shard. */
 #include <stdio.h>
 
 #include "node/commands.h"
@@ -6,7 +8,7 @@
 #include "node/dispatch/dispatch.h"
 #include "node/workspace/workspace_priv.h"
 
-#define PURGE_BUCKETS 64u /* in one slice: about 300 keys */
+#define PURGE_BUCKETS 64u /* Buckets purged in one slice: about 300 keys. */
 #define GONE "ERR workspace not found: it was dropped. Reconnect to use another workspace"
 
 static _Thread_local char refusal[256];
@@ -33,7 +35,7 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
         t.monitor || t.change_feed)
         return "ERR a connection with a transaction, subscriptions, tracking or MONITOR cannot "
                "enter a workspace. Send RESET first";
-    /* Other nodes and the triggers of queues are no clients. */
+    /* Other nodes and Unix sockets, which queue triggers use, do not count toward the limit. */
     const struct workspace *ws =
         c->flags & (CONN_PEER | CONN_UNIX) ? NULL : workspace_find(&c->worker->shard, scope);
     if (ws != NULL && has_too_many(ws))
@@ -82,7 +84,8 @@ static const char *charge(struct conn *c, const struct workspace *ws, const stru
     return refusal;
 }
 
-/* An index or a dictionary is made on all shards, which must agree. So the quota is judged here, once. */
+/* Checks the BYTES quota for an index or dictionary. All shards create it and must agree, so
+ * this is decided here, once. */
 static const char *refuse_definition(const struct workspace *ws, const struct request *rq)
 {
     if (rq->spec->proxy != VIA_CATALOG || !(rq->spec->flags & CMD_DENYOOM) ||
@@ -96,7 +99,8 @@ static const char *refuse_definition(const struct workspace *ws, const struct re
     return refusal;
 }
 
-/* Rewrites a request of a bound connection, with memory of the batch, or makes c wait. Returns NULL or the error. */
+/* Rewrites a bound connection's request in the batch's memory, or stalls c. Returns NULL, or the
+ * error text. */
 static const char *rewrite(struct conn *c, struct request *rq)
 {
     struct worker *w = c->worker;
@@ -111,7 +115,7 @@ static const char *rewrite(struct conn *c, struct request *rq)
         return NULL;
     }
     workspace__binding(c)->waits = false;
-    if (!conn_is_peer(c)) { /* else the client's own node has done this */
+    if (!conn_is_peer(c)) { /* For a forwarded request, the client's own node has done this. */
         if (!workspace__has_turn(c, ws)) return NULL;
         const char *error = confine(rq, scope, &w->args);
         if (error == NULL) error = refuse_definition(ws, rq);
@@ -129,7 +133,7 @@ static bool admit(struct conn *c, struct request *rq)
     return error == NULL && c->skip_batch != c->worker->batch_id;
 }
 
-/* The same for a command that a script calls, with the shard's scratch. */
+/* Rewrites a command that a script calls, in the shard's scratch memory. */
 static const char *confine_call(struct shard *s, struct bytes scope, struct request *rq)
 {
     const struct workspace *ws = workspace_active(s, scope);
@@ -138,9 +142,10 @@ static const char *confine_call(struct shard *s, struct bytes scope, struct requ
     return error;
 }
 
-/* ---- after a drop */
+/* ---- purging dropped workspaces */
 
-/* A replica gets the deletions from its primary. Whatever stops it, the next second tries again. */
+/* Deletes some keys of a dropped workspace. A replica gets the deletions from its primary
+ * instead. If the task stops early, cron() restarts it a second later. */
 static bool purge_slice(struct task *t, uint32_t budget_us)
 {
     struct workspace_worker *p = container_of(t, struct workspace_worker, purge);
@@ -151,16 +156,19 @@ static bool purge_slice(struct task *t, uint32_t budget_us)
            (ws->state != WORKSPACE_DROPPED || ws->totals->keys == 0))
         p->purge_at++;
     if (ws == NULL || node.stopping || node_loading() || shard_keeps_keys(s->shared)) return false;
-    if (!sched_is_empty(&s->sched)) return true; /* a transaction may have spoken for its keys */
+    /* A transaction may have locked some of these keys, so try again later. */
+    if (!sched_is_empty(&s->sched)) return true;
     struct arena_mark mark = arena_mark(&s->scratch);
     struct exec x = s->run;
-    x.access = ACCESS_EXPIRED; /* deleted like the others, without an event */
+    /* Expired keys are deleted like the others, without an "expired" event. */
+    x.access = ACCESS_EXPIRED;
     if (!workspace_purge(&x, ws, PURGE_BUCKETS)) p->purge_at++;
     arena_rewind(&s->scratch, mark);
     return true;
 }
 
-/* Who only waits would never get an error. */
+/* Closes a blocked or subscribed client of a dropped workspace. It sends no request, so it would
+ * never get an error. */
 static void close_if_orphaned(struct conn *c, void *shard)
 {
     if (workspace_is_bound(c) &&
@@ -180,7 +188,7 @@ static void cron(struct worker *w, int64_t now_ms)
     task_wake(&w->shard.reactor.tasks, &p->purge);
 }
 
-/* ---- the part */
+/* ---- module hooks */
 
 static bool init(void)
 {

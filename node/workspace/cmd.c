@@ -1,14 +1,16 @@
-/* WS. What changes the catalog runs on every shard as one transaction; what reads it looks at the connection's shard. */
+/* The WS command. Subcommands that change the catalog of workspaces run on every shard as one
+ * transaction. Those that read it run on the connection's worker, against that shard's copy. */
 #include "engines/search/aggregate/cursors.h"
 #include "engines/search/units.h"
 #include "engines/temporal/temporal.h"
 #include "node/commands.h"
 #include "node/workspace/workspace_priv.h"
 
-#define UNITS_BYTES 512u         /* of a change of the catalog in the log */
-#define DROP_FIRST_BUCKETS 2048u /* purged before the reply: about 10,000 keys a shard */
+#define UNITS_BYTES 512u /* WAL space for one change of the catalog. */
+/* Buckets purged before WS DROP replies: about 10,000 keys per shard. */
+#define DROP_FIRST_BUCKETS 2048u
 
-/* NULL: the error was replied. */
+/* Finds a workspace by id. Returns NULL after replying an error. */
 static struct workspace *find(const struct shard *s, struct bytes id, bool or_purging,
                               struct reply *reply)
 {
@@ -31,7 +33,7 @@ static void reply_id(struct reply *reply, const struct workspace_definition *def
     reply_bulk(reply, scope_id(scope_bytes(&def->scope), id));
 }
 
-/* ---- changes */
+/* ---- changing the catalog */
 
 bool workspace__add_id(struct conn *c, struct request *rq)
 {
@@ -47,7 +49,7 @@ bool workspace__add_id(struct conn *c, struct request *rq)
     return true;
 }
 
-/* A dropped workspace that is created again must not get some of its keys back. */
+/* Purges all remaining keys, so that a dropped workspace that is created again starts empty. */
 static void finish_drop(struct exec *x, struct workspace *ws)
 {
     ws->purge_cursor = 0;
@@ -99,12 +101,13 @@ static void run_drop(struct exec *x)
     search_drop_scope(x, scope_bytes(&def.scope));
     search_end_cursors(scope_bytes(&def.scope));
     temporal_drop_scope(x, scope_bytes(&def.scope));
-    (void)workspace_purge(x, ws, DROP_FIRST_BUCKETS); /* bind.c does the rest */
+    /* bind.c purges the rest in the background. */
+    (void)workspace_purge(x, ws, DROP_FIRST_BUCKETS);
     exec_log_group_end(x);
     reply_ok(x->reply);
 }
 
-/* ---- on the connection's shard */
+/* ---- on the connection's worker */
 
 static void run_auth(struct call *c)
 {
@@ -157,7 +160,7 @@ static void reply_info(struct reply *r, const struct workspace *ws)
     say_number(r, "quota_keys", def->quota[QUOTA_KEYS]);
     say_number(r, "quota_bytes", def->quota[QUOTA_BYTES]);
     say_number(r, "quota_ops", def->quota[QUOTA_OPS]);
-    /* WORKSPACE_INFO_SUMS */
+    /* The last WORKSPACE_INFO_SUMS fields are summed over a cluster. */
     say_number(r, "keys", ws->totals->keys);
     say_number(r, "bytes", ws->totals->bytes);
     say_number(r, "quota_refusals", ws->totals->refusals);
@@ -176,7 +179,8 @@ static void run_info(struct call *c)
     if (ws != NULL) reply_info(c->reply, ws);
 }
 
-/* An id is all that WS AUTH needs of a workspace without a token. */
+/* Ids are shown only to users who may read the workspace's keys, because WS AUTH needs only the
+ * id if there is no token. */
 static bool may_see(uint16_t user, struct bytes scope)
 {
     return authority->may_read(user, scope, bytes_view(NULL, 0));

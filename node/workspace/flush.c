@@ -1,10 +1,12 @@
-/* A large FLUSHDB or FLUSHALL in a workspace. The request is admitted again and again, and each time a short slice runs in its
- * place, so rights, pauses, roles and transactions are minded as for any write. At last it runs itself and deletes what is left.
- * Until it has answered, all other requests of the workspace wait: they see all of its keys or none. */
+/* A large FLUSHDB or FLUSHALL in a workspace, driven by the connection's worker. The request is
+ * admitted repeatedly, and each time a short slice runs in its place. So rights, pauses, roles
+ * and transactions apply as to any write. Finally the request itself runs and deletes the rest.
+ * The workspace's other requests wait until it has replied, so they see all keys or none. */
 #include "node/dispatch/dispatch.h"
 #include "node/workspace/workspace_priv.h"
 
-#define ONE_STEP_KEYS 4096 /* a shard looks at so many without slices */
+/* A flush that has to scan at most this many keys runs without slices. */
+#define ONE_STEP_KEYS 4096
 #define POLL_MS 10u
 
 static void end_flush(struct conn *c)
@@ -30,7 +32,8 @@ static void poll_conn(struct conn *c, void *worker)
     struct worker *w = worker;
     struct binding *b = workspace__binding(c);
     if (b == NULL || (b->flush == 0 && !b->waits)) return;
-    c->active_ms = reactor_now_ms(&w->shard.reactor); /* it is not idle */
+    /* A waiting client must not be closed as idle. */
+    c->active_ms = reactor_now_ms(&w->shard.reactor);
     if (b->flush != 0 && c->commands >= b->flush && c->pends_count == 0) end_flush(c);
     const struct workspace *ws = workspace_find(&w->shard, workspace_scope(c));
     if (ws != NULL && ws->totals->flushing) {
@@ -60,7 +63,8 @@ void workspace__wait_for_flush(struct conn *c)
     poll_soon(c->worker);
 }
 
-/* A SPREAD workspace is searched for among all keys, of which each shard has about as many as this one. */
+/* True if the flush needs slices. A SPREAD workspace's keys are found by scanning all keys, and
+ * every shard has about as many as this one. */
 static bool is_large(const struct shard *s, const struct workspace *ws)
 {
     uint64_t searched = 0;
@@ -69,7 +73,7 @@ static bool is_large(const struct shard *s, const struct workspace *ws)
     return ws->totals->keys > (searched > ONE_STEP_KEYS ? 0 : ONE_STEP_KEYS);
 }
 
-/* False: another connection was first. */
+/* Returns false if another connection is already flushing the workspace. */
 static bool begin_flush(struct conn *c, struct workspace_totals *totals)
 {
     if (atomic_exchange(&totals->flushing, true)) return false;
@@ -84,7 +88,7 @@ bool workspace__flush_in_slices(struct conn *c, struct request *rq)
 {
     struct worker *w = c->worker;
     if (rq->spec->run != workspace_run_flush) return true;
-    if (c->pends_count > 0) { /* writes before it, or the previous slice */
+    if (c->pends_count > 0) { /* Wait for earlier requests, or for the previous slice. */
         workspace__come_again(c);
         return false;
     }
@@ -103,7 +107,8 @@ bool workspace__flush_in_slices(struct conn *c, struct request *rq)
     c->session.reply_mode = REPLY_OFF;
     dispatch_everywhere(w, c, &slice);
     c->session.reply_mode = reply_mode;
-    if (c->skip_batch == w->batch_id) ws->totals->flush_has_more = true; /* it had to wait */
+    /* The slice was stalled and has not run. */
+    if (c->skip_batch == w->batch_id) ws->totals->flush_has_more = true;
     c->skip_batch = w->batch_id;
     return false;
 }

@@ -1,5 +1,5 @@
-/* QUERY LIST and QUERY KILL. They run on the connection's thread and ask no shard, so they are heard while a query holds one. A
- * connection in a workspace sees only that workspace's queries. */
+/* QUERY LIST and QUERY KILL. They run on the connection's thread and ask no shard, so they work
+ * while a query occupies one. A connection in a workspace sees only that workspace's queries. */
 #include "node/commands.h"
 #include "node/workspace/workspace.h"
 #include "shard/exec/running.h"

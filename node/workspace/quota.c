@@ -1,16 +1,18 @@
-/* Keys and bytes are checked where the command runs, which alone knows whether a key is new; operations where it arrives. */
+/* Workspace quotas. KEYS and BYTES are checked on the shard that runs the command, because only
+ * it knows whether a key is new. OPS is checked on the connection's worker. */
 #include "node/commands.h"
 #include "node/workspace/workspace_priv.h"
 #include "shard/exec/evict.h"
 #include "shard/exec/job.h"
 #include "shard/types/cold.h"
 
-#define OVER_BYTES                                                                                 \
-    4096 /* A value takes more than its arguments, so a full workspace is a little over. */
+/* A value takes more memory than its arguments, so a full workspace may be this far over. */
+#define OVER_BYTES 4096
 #define SPARED_MAX 2048u /* A command with more arguments evicts nothing. */
 #define SECOND_NS UINT64_C(1000000000)
 
-/* A token bucket of one second, kept as the time up to which it is used. */
+/* A token bucket that holds one second's operations. It is stored as the time up to which it is
+ * used. */
 bool workspace__take_operation(const struct workspace *ws, uint64_t now_ns)
 {
     uint64_t cost_ns = SECOND_NS / (uint64_t)ws->def.quota[QUOTA_OPS];
@@ -27,7 +29,7 @@ bool workspace__take_operation(const struct workspace *ws, uint64_t now_ns)
 
 /* ---- keys and bytes */
 
-/* COPY may make its key in another database. */
+/* Returns the database of the key that the command writes. COPY may name another one. */
 static uint8_t target_db(const struct exec *x)
 {
     uint64_t db = x->key.db, named;
@@ -44,7 +46,7 @@ static void look_at_key(struct exec *x, uint32_t arg, uint32_t flags,
     flags = spec_call_key_flags(x->spec, flags, x->argv, x->argc);
     if (!(flags & (KEY_INSERT | KEY_UPDATE))) return;
     struct db_key key = exec_key_db(x, x->argv[arg], target_db(x));
-    /* BLMOVE waits on the shard of its source, and runs again when it has both. */
+    /* BLMOVE first waits on its source's shard, and is checked again when it holds both. */
     if (x->cross == NULL && !exec_owns_slot(x, key.slot)) return;
     const struct record *r = exec_peek(x, &key);
     if (r == NULL)
@@ -53,7 +55,7 @@ static void look_at_key(struct exec *x, uint32_t arg, uint32_t flags,
         growth->bytes -= (int64_t)value_stored_bytes(r);
 }
 
-/* Counts the keys that it would make, and takes off the values that it would replace. */
+/* Counts the keys that the command would create, and subtracts the values that it would replace. */
 static void look_at_keys(struct exec *x, uint32_t *at, struct workspace_usage *growth)
 {
     const struct cmd_spec *spec = x->spec;
@@ -71,7 +73,8 @@ static void look_at_keys(struct exec *x, uint32_t *at, struct workspace_usage *g
     }
 }
 
-/* SETRANGE and SETBIT make a long string of short arguments. */
+/* Returns the zero padding that SETRANGE or SETBIT would add, which may be far larger than the
+ * arguments. */
 static int64_t padding_of(struct exec *x)
 {
     int64_t offset;
@@ -86,9 +89,10 @@ static int64_t padding_of(struct exec *x)
     return padding > 0 ? padding : 0;
 }
 
-/* Under an eviction policy a full workspace is a cache of its own, but only about what the write needs is evicted. So nothing goes
- * for a write that could never fit, nor from a workspace that is far above its quota already: its quota was lowered, or it has
- * built an index. The keys that the command names stay. */
+/* Evicts one of the workspace's own keys for a write. Under an eviction policy a full workspace
+ * acts as its own cache, but only about what the write needs may be evicted. So nothing is
+ * evicted for a write that can never fit. Nor is it if the workspace is already far over its
+ * quota, as after a lowered quota or a new index. The command's own keys are spared. */
 static bool evict_own_key(struct exec *x, const struct workspace *ws, struct workspace_usage growth)
 {
     int64_t bytes = ws->def.quota[QUOTA_BYTES], keys = ws->def.quota[QUOTA_KEYS];
@@ -112,7 +116,7 @@ static bool fits(struct exec *x)
     for (uint32_t i = 1; i < x->argc; i++)
         growth.bytes += (int64_t)x->argv[i].len;
     if (ws == NULL || workspace_exceeded(ws, growth) == QUOTAS)
-        return true; /* even if all keys are new */
+        return true; /* It fits even if all its keys are new. */
     look_at_keys(x, at, &growth);
     while (workspace_exceeded(ws, growth) != QUOTAS && evict_own_key(x, ws, growth))
         continue;

@@ -1,4 +1,6 @@
-/* How each command is kept inside a workspace. Its row names the rule. */
+/* The rewrites that keep each command inside a workspace, mostly by prefixing its arguments. The
+ * `workspace` field of a command's spec selects the rule. The tables are built at startup, and
+ * any worker reads them. */
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/workspace/workspace_priv.h"
@@ -9,7 +11,7 @@ struct rewrite {
     const struct request *sent;
     struct bytes scope;
     struct arena *arena;
-    struct bytes *argv; /* a copy, with room for ADDED_ARGS_MAX more */
+    struct bytes *argv; /* A copy of the arguments, with space for ADDED_ARGS_MAX more. */
     uint32_t argc;
     uint64_t wire_bytes;
     bool failed;
@@ -37,7 +39,7 @@ static uint32_t prefix_keys(struct rewrite *r)
     return count;
 }
 
-/* ---- the ways to rewrite. No character of a prefix means anything in a pattern, so patterns are prefixed like names. */
+/* ---- the rewrites. A prefix contains no glob characters, so patterns are prefixed like names. */
 
 static void keys(struct rewrite *r)
 {
@@ -66,13 +68,13 @@ static void all(struct rewrite *r)
     from_second(r);
 }
 
-/* For commands that name nothing: the prefix travels as their last argument. */
+/* For commands without keys: appends the prefix as the last argument. */
 static void scoped(struct rewrite *r)
 {
     append(r, scope_add(r->scope, BYTES_LIT(""), r->arena));
 }
 
-/* Its keys decide where it runs. What it calls is rewritten call by call. */
+/* Prefixes a script's keys, which decide where it runs. Its calls are rewritten one by one. */
 static void script(struct rewrite *r)
 {
     (void)prefix_keys(r);
@@ -85,7 +87,7 @@ static void scan(struct rewrite *r)
     for (uint32_t i = 2; i + 1 < r->argc; i += 2)
         if (bytes_is(r->argv[i], "MATCH")) pattern = r->argv[i + 1];
     r->failed = r->argc % 2 != 0;
-    append(r, BYTES_LIT("MATCH")); /* the last one counts */
+    append(r, BYTES_LIT("MATCH")); /* SCAN uses the last MATCH, so this overrides the client's. */
     append(r, scope_add(r->scope, pattern, r->arena));
 }
 
@@ -101,7 +103,8 @@ static void sort(struct rewrite *r)
     }
 }
 
-/* Clients ask for these sections when they connect. The others tell of other tenants. */
+/* Limits INFO to the sections that clients need when they connect. The others would reveal other
+ * tenants. */
 static void info(struct rewrite *r)
 {
     r->argc = 1;
@@ -111,8 +114,8 @@ static void info(struct rewrite *r)
 }
 
 static const struct {
-    void (*rewrite)(struct rewrite *r); /* NULL: it runs as it was sent */
-    cmd_run *run;                       /* instead of its own function */
+    void (*rewrite)(struct rewrite *r); /* NULL if the command runs as it was sent. */
+    cmd_run *run;                       /* If set, it replaces the command's own function. */
 } rules[IN_WS_KINDS] = {
     [IN_WS_KEYS] = {keys, NULL},
     [IN_WS_FIRST] = {first, NULL},
@@ -130,9 +133,9 @@ static const struct {
     [IN_WS_FLUSH] = {scoped, workspace_run_flush},
 };
 
-/* By the id of a command: its row with the rule's function, or behind the quota check. */
+/* By command id: a copy of its spec that runs the rule's function or the quota check. */
 static struct cmd_spec *confined;
-static struct cmd_spec slices[2]; /* of FLUSHDB and FLUSHALL */
+static struct cmd_spec slices[2]; /* The specs for one slice of FLUSHDB and of FLUSHALL. */
 
 struct cmd_spec *workspace__slice_spec(const struct cmd_spec *flush)
 {
@@ -159,9 +162,11 @@ void workspace__init_rules(void)
             *workspace__slice_spec(spec) = *spec;
             workspace__slice_spec(spec)->run = workspace_run_flush_slice;
         }
-        /* No shard knows beforehand which others have keys of a workspace. */
+        /* RANDOMKEY asks every shard, because it is not known which ones have the workspace's
+         * keys. */
         if (spec->spread == SPREAD_ANY) p->spread = SPREAD_EVERY_OK;
-        /* A quota refuses all of an MSET or nothing, so it does not run in parts. In a cluster its keys share a shard. */
+        /* A quota must refuse all of an MSET or none, so it is not split by shard. In a cluster
+         * its keys share a shard anyway. */
         if ((spec->spread == SPREAD_ALL_OK || spec->spread == SPREAD_ALL_NEW) &&
             !config.cluster_enabled)
             p->spread = SPREAD_KEY;

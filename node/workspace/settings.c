@@ -1,4 +1,4 @@
-/* Settings of workspaces. */
+/* The settings of workspaces. */
 #include "node/config/rows.h"
 #include "node/workspace/workspace_priv.h"
 

@@ -1,22 +1,27 @@
-/* A workspace's share of the time, while another workspace is at work too. Alone it may take all.
+/* Limits a workspace's share of CPU time while another workspace is active too. A workspace that
+ * is alone may use all of it.
  *
- * Slow commands: the shard that ran one charges it, and the workspace's next requests wait until its share has paid for it.
- * Many quick ones: a worker runs only so many of one workspace in a pass. Connections that wait are in their worker's queue. */
+ * A slow command is charged by the shard that ran it, and the workspace's next requests wait
+ * until its share has paid that off. For fast commands, a worker runs only PASS_COMMANDS per
+ * workspace and loop iteration. Waiting connections queue on their worker. */
 #include "node/admin/slowlog.h"
 #include "node/dispatch/dispatch.h"
 #include "node/workspace/workspace_priv.h"
 
 #define MS_NS UINT64_C(1000000)
-#define SLOW_NS 100000u /* A quicker command is not charged. */
+#define SLOW_NS 100000u /* A faster command is not charged. */
 #define CREDIT_NS MS_NS
 #define DEBT_NS_MAX (15000 * MS_NS)
-#define ACTIVE_NS (1000 * MS_NS) /* so long after its last request a workspace counts as at work */
+/* A workspace counts as active for this long after its last request. */
+#define ACTIVE_NS (1000 * MS_NS)
 #define PASS_COMMANDS 96u
-#define PASS_BYTES (8u << 10) /* of input, of the connections that one pass lets go on */
+/* Limits the pending input of the connections that one loop iteration resumes. */
+#define PASS_BYTES (8u << 10)
 
 uint32_t workspace__time_share;
 
-/* The last two workspaces that sent a request, to a precision of some milliseconds. The pointers are only compared. */
+/* The last two workspaces that sent a request, with times accurate to 10 ms. The pointers are
+ * only compared. */
 static struct {
     const struct workspace_totals *_Atomic who;
     _Atomic uint64_t at_ns;
@@ -57,8 +62,8 @@ static struct bytes scope_of_request(struct shard *s, const struct request *rq)
     return scope;
 }
 
-/* A thread that had no CPU for a while is not the workspace's fault: no more is charged than the thread has used since the last
- * slow command. */
+/* Caps a duration at the thread's CPU time since the last slow command, so that a workspace does
+ * not pay for time in which the thread was preempted. */
 static uint64_t cpu_within(uint64_t ns)
 {
     static _Thread_local uint64_t before_ns;
@@ -119,7 +124,7 @@ static struct conn **waiting_of(const struct workspace_worker *own, size_t *coun
     return (struct conn **)(void *)own->waiting.data;
 }
 
-/* Oldest first. */
+/* Resumes the waiting connections whose workspaces are out of debt, oldest first. */
 bool workspace__give_turns(struct task *t, uint32_t budget_us)
 {
     struct workspace_worker *own = container_of(t, struct workspace_worker, turns);

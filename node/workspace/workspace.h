@@ -1,4 +1,6 @@
-/* node/workspace/workspace.h: connections that are bound to a workspace, as the rest of the node sees them. */
+/* node/workspace/workspace.h: connections that are bound to a workspace, as the rest of the node
+ * sees them. A workspace is a tenant, and its scope is the prefix that its keys and channels
+ * carry. These functions run on the connection's worker. */
 #ifndef MOON_NODE_WORKSPACE_WORKSPACE_H
 #define MOON_NODE_WORKSPACE_WORKSPACE_H
 
@@ -10,14 +12,14 @@ static inline bool workspace_is_bound(const struct conn *c)
 {
     return c->part[CONN_PART(workspace)] != NULL;
 }
-struct bytes workspace_scope(const struct conn *c); /* empty: it is not bound */
+/* Returns the connection's prefix, which is empty if it is not bound. */
+struct bytes workspace_scope(const struct conn *c);
 
-/* What returns text returns NULL, or the error, which is good until the next call on this thread. */
-
-/* For the rest of the connection's life. */
+/* Binds c to a workspace for the rest of its life. Returns NULL, or the error text. */
 const char *workspace_bind(struct conn *c, struct bytes scope);
 bool workspace_allows(const struct cmd_spec *spec);
 
-#define WORKSPACE_INFO_SUMS 3 /* the last fields of WS INFO add up over a cluster */
+/* This many fields at the end of WS INFO are summed over a cluster. */
+#define WORKSPACE_INFO_SUMS 3
 
 #endif

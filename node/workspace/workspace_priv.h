@@ -1,4 +1,5 @@
-/* node/workspace/workspace_priv.h: what the files of this folder share. */
+/* node/workspace/workspace_priv.h: what the files of this folder share. The state below belongs
+ * to the connection's worker. */
 #ifndef MOON_NODE_WORKSPACE_WORKSPACE_PRIV_H
 #define MOON_NODE_WORKSPACE_WORKSPACE_PRIV_H
 
@@ -7,11 +8,13 @@
 
 #define WORKSPACE_BOUND "ERR connection already bound to a workspace"
 
-struct binding { /* of a connection */
+struct binding { /* The state of a bound connection. */
     struct scope scope;
-    uint64_t charged; /* of conn.commands: a request that had to wait is admitted again */
-    uint64_t flush;   /* of conn.commands: its flush in slices; 0: none */
-    bool waits;       /* for the end of a flush */
+    /* The conn.commands last charged to the OPS quota, so that a stalled request is charged
+     * once. */
+    uint64_t charged;
+    uint64_t flush; /* The conn.commands of its sliced flush, or 0. */
+    bool waits;     /* It waits for a flush to end. */
     bool waits_for_turn, is_counted;
 };
 static inline struct binding *workspace__binding(const struct conn *c)
@@ -22,46 +25,51 @@ static inline struct binding *workspace__binding(const struct conn *c)
 struct workspace_worker {
     struct task purge;
     struct shard *shard;
-    uint32_t purge_at; /* in the catalog */
-    struct timer poll; /* while one of its connections flushes in slices, or waits for that */
-    struct buf
-        waiting; /* pointers to the connections that wait for their turn; NULL: closed since */
+    uint32_t purge_at; /* Catalog index of the dropped workspace that is being purged. */
+    /* Armed while a connection of this worker runs a sliced flush or waits for one. */
+    struct timer poll;
+    /* Pointers to the connections that wait for their turn. A closed one is NULL. */
+    struct buf waiting;
     struct task turns;
     struct timer turn_timer;
 };
 
 /* ---- share.c */
-extern uint32_t workspace__time_share; /* percent */
+extern uint32_t workspace__time_share; /* The workspace-time-share setting, in percent. */
 void workspace__begin_charging(void);
-/* False: the request comes again later. */
+/* Returns false if c must wait for its turn. Its request is then parsed again later. */
 bool workspace__has_turn(struct conn *c, struct workspace *ws);
 bool workspace__give_turns(struct task *t, uint32_t budget_us);
 void workspace__on_turn_timer(struct timer *t);
 void workspace__stop_waiting(struct conn *c);
 
 /* ---- flush.c */
-void workspace__come_again(struct conn *c);     /* after conn_unblock(c, CONN_WAIT_ORDER) */
-void workspace__wait_for_flush(struct conn *c); /* the request comes again afterwards */
+void workspace__come_again(struct conn *c); /* Stalls c until conn_unblock(c, CONN_WAIT_ORDER). */
+/* Stalls c until the workspace's flush has ended. */
+void workspace__wait_for_flush(struct conn *c);
 void workspace__flush_closed(struct conn *c);
 void workspace__poll(struct timer *t);
 
 /* ---- rules.c */
 void workspace__init_rules(void);
-/* Of a command that workspace_allows(). False: its arguments do not say which of them are keys. */
+/* Adds the workspace's prefix to a request that workspace_allows(). Returns false if its keys
+ * cannot be found among the arguments. */
 bool workspace__rewrite(struct request *rq, struct bytes scope, struct arena *arena);
-/* The row that runs in its place. */
+/* Returns the spec that runs in place of `spec` inside this workspace. */
 const struct cmd_spec *workspace__spec(const struct workspace *ws, const struct cmd_spec *spec);
 struct cmd_spec *workspace__slice_spec(const struct cmd_spec *flush);
-bool workspace__is_operation(const struct cmd_spec *spec); /* it counts for the OPS quota */
+/* True if the command counts toward the OPS quota. */
+bool workspace__is_operation(const struct cmd_spec *spec);
 
 /* ---- quota.c */
 bool workspace__take_operation(const struct workspace *ws, uint64_t now_ns);
-/* Runs the registered command of x->spec->id unless it would pass the KEYS or BYTES quota. */
+/* Runs the registered command with x->spec->id, unless it would exceed the KEYS or BYTES quota. */
 cmd_run workspace__run_within_quota;
-cmd_run workspace__run_if_history_fits; /* likewise, for one that adds only to history */
+/* Checks the quota for a command that adds only to history, and then runs it. */
+cmd_run workspace__run_if_history_fits;
 
 admit_step workspace__add_id;
-/* False: rq is a flush that comes again. A slice of it may have been run. */
+/* Returns false if rq is a flush that must be admitted again later. It may have run one slice. */
 admit_step workspace__flush_in_slices;
 
 #endif
