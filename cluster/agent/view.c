@@ -8,13 +8,11 @@
 
 #include "cluster/topology/topology_priv.h"
 
-#define SUCCESSION_MS                                                                              \
 /* A node must be silent this long before a newer one with its name counts as its successor. */
-2000u
+#define SUCCESSION_MS 2000u
 #define REST_US (UINT64_C(3600) * 1000000)
 
-    struct agent_address
-    agent_address_of(const struct topo_node_info *info)
+struct agent_address agent_address_of(const struct topo_node_info *info)
 {
     struct agent_address a;
     struct bytes host = info->hostname.len > 0 ? info->hostname : info->ip;

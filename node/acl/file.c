@@ -14,11 +14,10 @@
 #include "shard/base/text_file.h"
 
 #define FILE_BYTES_MAX (64u << 20)
-#define WORDS_MAX                                                                                  \
 /* A line has "user", the name and the rules. One more word detects a line that is too long. */
-(USER_RULES_MAX + 3u)
+#define WORDS_MAX (USER_RULES_MAX + 3u)
 
-    struct acl_opts acl_opts;
+struct acl_opts acl_opts;
 _Atomic uint32_t acl_file_uses;
 /* Used during startup. `taken` has the "user" lines of the configuration, each a list of words
  * preceded by its location. `lines` has the users made from them. */
