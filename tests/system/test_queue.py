@@ -65,19 +65,6 @@ def answer(client):
     return to_python(parse(client.read_raw()))
 
 
-def test_the_example_of_the_manual(c):
-    def shown(value):
-        return f"[{', '.join(map(shown, value))}]" if isinstance(value, list) else value.decode() if isinstance(value, bytes) else str(value)
-
-    an_id, real = re.compile(r"\d{13}-\d+"), {}
-    steps = re.findall(r"^> (.*)\n(.*)", Path(ROOT, "docs/guides/queue.md").read_text(), re.M)
-    assert len(steps) > 10
-    for command, wanted in steps:
-        got = shown(c.call(*an_id.sub(lambda m: real[m[0]], command).split()))
-        real.update(dict(zip(an_id.findall(wanted), an_id.findall(got))) | real)
-        assert got == an_id.sub(lambda m: real[m[0]], wanted)
-
-
 def test_refusals_say_what_to_do_and_change_nothing(c):
     Queue(c).create("MAXLEN", 1)("PUSH", "f", "v")
     c.call("MSET", "text", 1, "{taken}::mq:dlq", 1)

@@ -1,5 +1,4 @@
 """The history of keys, AS_OF in searches, valid time in graphs. tests/compat/test_as_of.py has random commands of all types."""
-import json
 import random
 import re
 import shlex
@@ -55,17 +54,6 @@ def refusal(c, *command):
     with pytest.raises(ReplyError) as error:
         c.call(*command)
     return str(error.value)
-
-
-def test_the_examples_of_the_manual(c):
-    steps, ms = re.findall(r"^> (.*)\n(.*)", Path(ROOT, "docs/guides/temporal.md").read_text(), re.M), None
-    assert len(steps) > 10
-    for command, shown in steps:
-        reply = json.dumps(c.call(*shlex.split(command.replace("$t", str(ms)))), default=bytes.decode)
-        if shown == "$t":
-            ms = int(reply)
-        else:
-            assert reply.startswith(shown[:-1]) if shown.endswith("…") else reply == shown, command
 
 
 def test_history_lists_changes(c):

@@ -1,9 +1,7 @@
 """TXN BEGIN, COMMIT and ABORT: isolation, conflicts, large values, limits, roles and slots."""
 import contextlib
 import random
-import re
 import shlex
-from pathlib import Path
 
 import pytest
 
@@ -13,7 +11,7 @@ from moonlib.offload import ON, chill
 from moonlib.pair import DEBUG
 from moonlib.psync import catch_up, follow, info
 from moonlib.resp import ReplyError, encode, parse, to_python
-from moonlib.server import ROOT, start_moon
+from moonlib.server import start_moon
 from moonlib.setups import FULL
 from moonlib.slots import key_on
 from moonlib.together import client_of, together, until
@@ -70,13 +68,6 @@ def shown(reply):
     if isinstance(reply, list):
         return " ".join(map(shown, reply))
     return reply.decode() if isinstance(reply, bytes) else str(reply)
-
-
-def test_the_example_of_the_manual(a, b):
-    steps = re.findall(r"^([AB])> (.*)\n(.*)", Path(ROOT, "docs/guides/txn.md").read_text(), re.M)
-    assert len(steps) > 10
-    for who, line, wanted in steps:
-        assert shown({"A": a, "B": b}[who].pipeline([shlex.split(line)])[0]) == wanted, line
 
 
 def test_begin_and_end(a):

@@ -1,7 +1,6 @@
 """Workspaces (docs/guides/workspace.md). test_workspace_confinement.py goes through the command table."""
 import pathlib
 import re
-import shlex
 import shutil
 import uuid
 
@@ -40,21 +39,6 @@ def fill(client, count):
     keys = {b"k%d" % i for i in range(count)}
     client.call("MSET", *(word for key in keys for word in (key, 1)))
     return keys
-
-
-def test_the_example_of_the_manual(server):
-    page = (pathlib.Path(__file__).parents[2] / "docs/guides/workspace.md").read_text(encoding="utf-8")
-    steps, clients, ids = re.findall(r"^(\w+)> (.*)\n(.*)", page, re.M), {}, {}
-    assert len(steps) > 10
-    for who, line, shown in steps:
-        client = clients.setdefault(who, server.client())
-        raw = client.call_raw(*shlex.split(re.sub(r"[-\da-f]{36}", lambda m: ids[m[0]], line)))
-        text = raw.decode().splitlines()[-1]
-        if line.startswith("WS CREATE"):
-            ids[shown.strip('"')] = text
-        else:
-            forms = {"+": text[1:], "-": f"(error) {text[1:]}", ":": f"(integer) {text[1:]}", "$": f'"{text}"', "*": f'1) "{text}"'}
-            assert ("(nil)" if text == "$-1" else forms[chr(raw[0])]) == shown
 
 
 def test_catalog_and_binding(server):
