@@ -6,14 +6,12 @@
 #include "shard/base/log.h"
 #include "shard/rt/sock.h"
 
-#define NEWCOMER_MS /* Long enough for a forgotten node to learn that it was forgotten. */
 /* The delay before dialling a new node. Until it has finished joining it would reject us as
-     * another cluster, so it gets time to dial first. */
-2000u
-#define GUEST_MS 3000u
+ * another cluster, so it gets time to dial first. */
+#define NEWCOMER_MS 2000u
+#define GUEST_MS 3000u /* Long enough for a forgotten node to learn that it was forgotten. */
 
-    static int
-    compare_peer(const void *key, const void *element)
+static int compare_peer(const void *key, const void *element)
 {
     const struct peer *p = element;
     return topo_id_compare(*(const struct topo_id *)key, p->id);

@@ -11,14 +11,12 @@
 
 #define SYNTAX "Syntax error"
 #define UNKNOWN "Unknown command or category name in ACL"
-#define TOO_LATE(what, list, undo) /* The longest rule about a command. */
-"Adding a pattern after the * pattern (or the '" what "' flag) is not valid and does not "
-                                                      "have any effect. Try '" undo
-                                                      "' to start with an empty list of " list
-#define RULE_BYTES_MAX 1024u
+#define TOO_LATE(what, list, undo)                                                                 \
+    "Adding a pattern after the * pattern (or the '" what "' flag) is not valid and does not "     \
+    "have any effect. Try '" undo "' to start with an empty list of " list
+#define RULE_BYTES_MAX 1024u /* The longest rule about a command. */
 
-    void
-    rights__init(struct acl_rights *r)
+void rights__init(struct acl_rights *r)
 {
     *r = (struct acl_rights){.next = NULL};
     for (uint32_t i = 0; i < RIGHTS_LISTS; i++)
