@@ -3,6 +3,7 @@
  * HPEXPIREAT with the time in milliseconds, for the fields that got one. */
 #include "shard/cmd/cmd.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/tap.h"
 #include "shard/types/hash.h"
 
 #define TIME_MS_MAX ((INT64_C(1) << 46) - 1) /* as in Redis */
@@ -309,8 +310,8 @@ static void drop_again(struct exec *x)
     if (!exec_arg_i64(x, 2, &time_ms) || !exec_arg_i64(x, 3, &count) ||
         !exec_open_as(x, x->argv[1], VALUE_HASH, &c) || c.e.record == NULL)
         return;
-    (void)hash_drop_due(c.e.record, time_ms, (uint64_t)count);
     exec_name_fields(x, NULL, 0, 0);
+    (void)exec_drop_due_fields(x, &c, time_ms, (uint64_t)count);
     (void)exec_commit(x, &c, NOTIFY_HASH, "hexpired"); /* it was there: cannot fail */
     exec_log_same(x, &c);
 }

@@ -182,7 +182,7 @@ void exec__expire_open(struct exec *x, struct change *c)
 
 /* Collects the names of the expiring fields for events and taps. The WAL records only a time and
  * a count, because fields expire in the same order everywhere. */
-static void name_due_fields(struct exec *x, const struct record *r, uint64_t max)
+static void name_due_fields(struct exec *x, const struct record *r, int64_t due_ms, uint64_t max)
 {
     struct hash_times_iter it;
     struct bytes field, *all;
@@ -190,7 +190,7 @@ static void name_due_fields(struct exec *x, const struct record *r, uint64_t max
     uint64_t n = 0, most = hash_times(r) < max ? hash_times(r) : max;
     all = arena_alloc(x->scratch, most * sizeof *all);
     hash_times_start(r, &it);
-    while (n < most && hash_times_next(&it, &field, &time_ms) && time_ms <= x->now_ms) {
+    while (n < most && hash_times_next(&it, &field, &time_ms) && time_ms <= due_ms) {
         uint8_t *own = arena_alloc(x->scratch, field.len + 1);
         if (field.len > 0) memcpy(own, field.data, field.len);
         all[n++] = bytes_view(own, field.len);
@@ -198,14 +198,19 @@ static void name_due_fields(struct exec *x, const struct record *r, uint64_t max
     exec_name_fields(x, all, (uint32_t)n, 1);
 }
 
+uint64_t exec_drop_due_fields(struct exec *x, struct change *c, int64_t due_ms, uint64_t max)
+{
+    if (unlikely((x->shard->events & NOTIFY_FIELDS) || x->shard->taps.first != NULL))
+        name_due_fields(x, c->e.record, due_ms, max);
+    for (const struct shard_tap *t = x->shard->taps.first; t != NULL; t = t->next)
+        if (t->fields_expire != NULL) t->fields_expire(&c->key, x->fields.first, x->fields.count);
+    return hash_drop_due(c->e.record, due_ms, max);
+}
+
 void exec__expire_fields(struct exec *x, struct change *c, uint64_t max)
 {
     char when[NUM_I64_TEXT_MAX], many[NUM_I64_TEXT_MAX];
-    if (unlikely((x->shard->events & NOTIFY_FIELDS) || x->shard->taps.first != NULL))
-        name_due_fields(x, c->e.record, max);
-    for (const struct shard_tap *t = x->shard->taps.first; t != NULL; t = t->next)
-        if (t->fields_expire != NULL) t->fields_expire(&c->key, x->fields.first, x->fields.count);
-    uint64_t dropped = hash_drop_due(c->e.record, x->now_ms, max);
+    uint64_t dropped = exec_drop_due_fields(x, c, x->now_ms, max);
     stat_bump(&x->shard->stats.expired_fields, dropped);
     struct bytes args[3] = {c->key.name, bytes_view(when, num_format_i64(when, x->now_ms)),
                             bytes_view(many, num_format_u64(many, dropped))};

@@ -9,6 +9,7 @@ from moonlib.together import until
 from recipes import HEARD
 
 LEDGER_DB = 2  # Drawn commands stay in databases 0 and 1.
+SLOW_SECONDS = 3  # Slower requests are printed, which helps when a storm fails.
 RUN_EACH = """local at = 1
 while at <= #ARGV do redis.pcall(unpack(ARGV, at + 1, at + ARGV[at])) at = at + ARGV[at] + 1 end"""
 
@@ -62,8 +63,10 @@ class StormClient(threading.Thread):
             time.sleep(0.01)
 
     def send(self, requests):
-        self.last = requests
+        self.last, began = requests, time.monotonic()
         replies = self.connection.pipeline(requests)
+        if time.monotonic() - began > SLOW_SECONDS:
+            print(f"{time.strftime('%T')} {self.name} waited {time.monotonic() - began:.0f} s for {requests!r:.1500}: {replies!r:.700}")
         for request, reply in zip(requests, replies):
             note_reply(self.draw, request, reply)
             for error in errors_in(reply):

@@ -87,12 +87,17 @@ class NodeWorld(World):
         self.callback(lambda: self.node.__exit__(*sys.exc_info()))
         self.replica = self.enter_context(start_moon(shards=self.rng.choice(SHARDS[:4]), args=DEBUG))
         self.redis = self.enter_context(start_oracle())
+        self.push(self.print_replica_logs)
         for replica in (self.replica, self.redis):
             follow(replica.client(), self.node.port)
         self.table = Table(self.node.client(resp=3))
         self.workspace = self.define(self.node.client())
         if self.rng.random() < 0.3:  # Once change capture is in use, RENAME is logged in another way.
             self.node.client().call("CDC.SLOT", "CREATE", "storm")
+
+    def print_replica_logs(self, failure, *_):
+        for replica in (self.replica, self.redis) if failure else ():
+            print(f"the log of the replica {replica.argv[0]} ends:\n{replica.log_tail()}")
 
     def start_node(self, shards, name, port=None):
         return start_moon(shards=shards, io=self.settings["io"], appendonly="yes", folder=str(self.folder / name), port=port,

@@ -117,6 +117,16 @@ def test_the_primary_decides_what_expires_and_fits(two):
     r.call("CONFIG", "SET", "maxmemory", 0)
 
 
+@pytest.mark.parametrize("two", ["moon-logged", "moon-redis"], indirect=True)
+def test_fields_that_expire_inside_a_txn_leave_the_replica_too(two):
+    p, r = two.p, two.r
+    p.pipeline([("HSET", "h", "a", 1, "b", 2), ("TXN", "BEGIN"), ("HPEXPIRE", "h", 1, "FIELDS", 1, "a")])
+    until(lambda: p.call("HGET", "h", "a") is None)
+    assert p.pipeline([("HSET", "h", "c", 3), ("TXN", "COMMIT")]) == [1, b"OK"]
+    catch_up(p, r)
+    assert r.call("HLEN", "h") == 2 and sorted(r.call("HKEYS", "h")) == [b"b", b"c"]
+
+
 @either_way
 def test_a_cut_heals_from_the_backlog(two):
     p, r = two.p, two.r
