@@ -4,6 +4,11 @@
 #include <stdlib.h>
 
 #define ERR_TOO_LARGE "ERR a JSON document may take at most 512 MB: spread it over several keys"
+/* A value that is written to many matches multiplies: 60 KB for each of 12,000 would hold the shard for half a minute. */
+#define COPIES_BYTES_MAX (64u << 20)
+#define ERR_TOO_MANY_COPIES                                                                        \
+    "ERR the copies of this value for all matches of the path would take more than 64 MB: use a "  \
+    "path with fewer matches, in several commands"
 #define QUOTED_MAX 200u
 
 /* ---- arguments */
@@ -54,6 +59,7 @@ bool json__begin(struct json_call *c, struct exec *x, uint32_t path_arg)
     struct buf why = {.tag = MEM_EXEC};
     c->x = x;
     c->path_text = path_arg < x->argc ? x->argv[path_arg] : BYTES_LIT(".");
+    c->path_arg = path_arg;
     c->matches = NULL;
     c->count = c->cap = 0;
     c->places_bytes = 0;
@@ -115,10 +121,22 @@ static bool note_match(void *ctx, json_ref v, const struct json_trail *trail)
     return true;
 }
 
+/* The values follow the path. JSON.MSET has one for each key. */
+static bool copies_fit(const struct json_call *c)
+{
+    const struct exec *x = c->x;
+    uint32_t end = x->spec->keys.last != x->spec->keys.first ? c->path_arg + 2 : x->argc;
+    uint64_t bytes = 0;
+    for (uint32_t i = c->path_arg + 1; i < end; i++)
+        bytes += x->argv[i].len;
+    return bytes * (c->count - 1) <= COPIES_BYTES_MAX;
+}
+
 bool json__select(struct json_call *c)
 {
     bool whole = json_path_select(&c->path, c->root, c->x->scratch, note_match, c);
-    return (whole && !c->failed) || json__refuse(c->x, JSON_PATH_TOO_COSTLY);
+    if (!whole || c->failed) return json__refuse(c->x, JSON_PATH_TOO_COSTLY);
+    return c->count <= 1 || !c->writes || copies_fit(c) || json__refuse(c->x, ERR_TOO_MANY_COPIES);
 }
 
 bool json__check_depth(const struct json_call *c, uint32_t depth)

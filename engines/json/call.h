@@ -24,6 +24,7 @@ struct json_call {
     struct exec *x;
     struct engine_key key; /* if it writes */
     json_ref root;         /* NULL: there is no such key */
+    uint32_t path_arg;
     struct bytes path_text;
     struct json_path path;
     struct json_match *matches; /* in the command's scratch */

@@ -286,3 +286,13 @@ def test_a_redis_without_modules_can_follow():
         c.pipeline([("JSON.ARRAPPEND", "k", "$", 1), ("COPY", "k", "o")])
         catch_up(c, redis)
         assert redis.call("DBSIZE") == 1 and info(redis, "stats")["unexpected_error_replies"] == "0"
+
+
+@pytest.mark.parametrize("command", ["JSON.SET", "JSON.MSET", "JSON.MERGE", "JSON.ARRAPPEND"])
+def test_a_value_is_not_multiplied_without_bound(command):
+    with start_moon() as node, node.client() as c:
+        document = text([[]] * 12000)
+        c.call("JSON.SET", "k", "$", document)
+        assert b"more than 64 MB" in c.call_raw(command, "k", "$[*]", text({"list": list(range(12000))}))
+        assert c.call("JSON.GET", "k") == document
+        c.call(command, "k", "$[*]", text("x" * 100))
