@@ -161,8 +161,6 @@ const char *user__apply(struct acl_user *u, struct bytes rule)
         u->passwords.len = 0;
     } else if (bytes_is(rule, "sanitize-payload") || bytes_is(rule, "skip-sanitize-payload")) {
         u->skip_sanitize = bytes_is(rule, "skip-sanitize-payload");
-    } else if (bytes_is(rule, "alldbs")) {
-        /* Accepted because Valkey writes it. It changes nothing here. */
     } else if (bytes_is(rule, "noworkspace")) {
         u->workspace.len = 0;
     } else if (fields_skip(&rule, "workspace=")) {

@@ -8,8 +8,8 @@
 #include "node/worker.h"
 #include "node/workspace/workspace.h"
 
-/* Some ids are reserved and belong to no user; see node/session.h. */
-#define USERS_COUNT_MAX (ACL_USERS_MAX - 2)
+/* Three ids are reserved and belong to no user; see node/session.h. */
+#define USERS_COUNT_MAX (ACL_USERS_MAX - 3)
 
 static struct acl_user *by_id[ACL_USERS_MAX];
 struct acl_users acl__users;

@@ -8,7 +8,7 @@
 
 /* client_flags() writes the letters of the `flags` field of CLIENT LIST, or "N" if none apply. */
 #define CLIENT_FLAGS_MAX 16
-#define CLIENT_FLAGS_KNOWN "OPxbtRBcUreTN"
+#define CLIENT_FLAGS_KNOWN "OSPxXbtRBcUreTIN"
 void client_flags(const struct conn *c, char flags[static CLIENT_FLAGS_MAX]);
 /* Appends the connection's line of CLIENT LIST, without a newline. */
 void client_print(const struct conn *c, struct buf *out);

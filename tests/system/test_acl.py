@@ -206,6 +206,13 @@ def test_what_is_too_much_is_refused_at_once(node, root):
         assert c.call("GET", "\u00fcber") is None and c.call_raw("GET", "uber").startswith(b"-NOPERM")
 
 
+@pytest.mark.full
+def test_the_user_behind_the_last_is_refused():
+    with start_moon(shards=1) as node, node.client() as c:
+        replies = [reply for at in range(0, 65536, 4096) for reply in c.pipeline([("ACL", "SETUSER", f"{i:05}") for i in range(at, at + 4096)])]
+        assert replies.count(b"OK") == 65532 and isinstance(replies[-1], ReplyError)
+
+
 def test_rules_are_hidden_from_the_slow_log():
     with start_moon(args=["--slowlog-log-slower-than", "0"]) as node, node.client() as c:
         c.call("ACL", "SETUSER", "alice", ">sesame")

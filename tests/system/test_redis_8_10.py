@@ -109,3 +109,5 @@ def test_a_user_stays_in_its_databases(c, node):
     c.call("ACL", "SETUSER", "u", "db=1")
     assert b"no permission to access the database" in u.call_raw("EXEC")
     assert c.pipeline([("SELECT", 2), ("DBSIZE",)])[1] == 0
+    c.call("ACL", "SETUSER", "u", "alldbs")
+    assert u.call("SELECT", 5) == b"OK"
