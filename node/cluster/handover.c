@@ -26,7 +26,10 @@ static atomic_bool done;
 
 void handover_begin(void)
 {
-    if (!config.cluster_enabled || node_loading() || began_ms != 0) return;
+    config_lock();
+    bool is_member = config.cluster_enabled;
+    config_unlock();
+    if (!is_member || node_loading() || began_ms != 0) return;
     uint64_t now_ms = group_clock_ms();
     uint64_t wait_ms = (uint64_t)cluster_group_settings_copy().lease_ms * WAIT_LEASES;
     deadline_ms = now_ms + (wait_ms < WAIT_MS_MAX ? wait_ms : WAIT_MS_MAX);

@@ -462,8 +462,11 @@ static bool is_due(const struct worker *w)
 bool dump_is_due_at_stop(void)
 {
     char points[256];
+    config_lock(); /* The main thread calls this too, and no barrier pauses it. */
     config_text("save", points);
-    return !config.appendonly && points[0] != 0 && !node_loading() &&
+    bool has_wal = config.appendonly;
+    config_unlock();
+    return !has_wal && points[0] != 0 && !node_loading() &&
            !(atomic_load(&node.role_limits) & ROLE_LOADING);
 }
 

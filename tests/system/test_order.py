@@ -509,6 +509,7 @@ def seconds_of(work):
     return time.monotonic() - began
 
 
+@pytest.mark.speed
 def test_always_does_not_wait_for_the_disk_between_requests():
     """What was asked earlier has to have run, not to be on disk: else a pipeline takes as long as its requests one by one."""
     requests = [("SET", f"k{i}", "x") for i in range(400)]

@@ -429,6 +429,7 @@ def test_a_search_is_logged_once_with_all_the_time_it_took(moon, client):
     assert (words, peer) == (query, address(client)) and micros / 1e6 > spent / 2
 
 
+@pytest.mark.speed
 def test_every_long_iteration_shows_in_the_maximum(moon, client):
     for _ in range(3):
         client.call("CONFIG", "RESETSTAT")
