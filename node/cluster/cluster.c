@@ -13,6 +13,7 @@
 #include "node/migration/migration.h"
 #include "node/replication/group/flow.h"
 #include "shard/base/log.h"
+#include "shard/exec/engine_key.h"
 #include "shard/script/script.h"
 
 _Atomic uint64_t cluster_map_version;
@@ -67,6 +68,13 @@ void cluster__tell_worker0(void)
     io->ops->wake(io); /* The next event-loop iteration sees the new version. */
 }
 
+static bool has_older_member(const struct slotmap *map)
+{
+    for (uint32_t i = 0; map->level < 2 && i < map->nodes_count; i++)
+        if (map->nodes[i].info.level < 2) return true;
+    return false;
+}
+
 static void take_map(struct worker *w)
 {
     slotmap_release(w->map);
@@ -75,6 +83,7 @@ static void take_map(struct worker *w)
     w->map = newest.map != NULL ? slotmap_hold(newest.map) : NULL;
     w->map_me = newest.me;
     (void)pthread_mutex_unlock(&newest.lock);
+    if (w->index == 0) engine_withhold_new_types(has_older_member(w->map));
     if (w->index == 0) cluster__take_answers(w); /* Answers raise the same version as maps do. */
 }
 

@@ -1,6 +1,7 @@
 /* DUMP and RESTORE: a value as bytes that Redis reads and writes, too. */
 #include "shard/base/budget.h"
 #include "shard/cmd/cmd.h"
+#include "shard/exec/engine_key.h"
 #include "shard/exec/exec.h"
 #include "shard/rdb/rdb.h"
 #include "shard/types/engine_value.h"
@@ -147,6 +148,12 @@ static void run_restore(struct exec *x)
     if (!parse_ttl(x, &o)) return;
     struct record *r = build(x, &o);
     if (r == NULL) return;
+    const char *refusal = engine_type_refusal(x, (uint8_t)record_type(r));
+    if (refusal != NULL) {
+        exec_free_record(x, r);
+        reply_error(x->reply, refusal);
+        return;
+    }
     if (outgrows_limits(x, r)) {
         exec_free_record(x, r);
         reply_error(x->reply, "OOM the payload describes a value far larger than itself, for which "

@@ -6,10 +6,10 @@ import pytest
 
 from moonlib.cluster import soon, start_cluster
 from moonlib.definitions import all_agree, library, moonctl
-from moonlib.groups import ask, groups_of, in_sync, set_mode
+from moonlib.groups import ask, groups_of, hand_over, in_sync, serving, set_mode
 from moonlib.released import released_binary
 from moonlib.resp import Disconnected, ReplyError
-from moonlib.server import StartFailed
+from moonlib.server import StartFailed, start_moon
 
 
 def upgrade(node, *words, **more):
@@ -138,3 +138,25 @@ def test_a_locked_cluster_gets_its_secret(lock, tmp_path):
         other.stop()
         other.start(login=("new",))
         cluster.wait_ok()
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
+def test_new_types_wait_until_no_member_runs_the_previous_release():
+    writes = [("JSON.SET", "j", "$", "{}"), ("BF.ADD", "b", "a"), ("TS.ADD", "t", 1, 1), ("ARSET", "a", 0, "a"), ("TDIGEST.CREATE", "d")]
+    with start_moon() as alone, alone.client() as c:
+        c.call(*writes[0])
+        writes.append(("RESTORE", "r", 0, c.call("DUMP", "j")))
+    with start_cluster(primaries=1, replicas=2, binary=released_binary(), appendonly="yes") as cluster:
+        groups = groups_of(cluster)
+        first, *others = groups[0]
+        replace(first, None, groups)
+        if serving(groups[0]) is not first:
+            hand_over(first)
+        for words in writes:
+            assert "previous release" in first.error(*words)
+        for node in others:
+            replace(node, None, groups)
+        soon(lambda: serving(groups[0]).error(*writes[0]) == "")
+        for words in writes[1:]:
+            ask(groups[0], *words)
