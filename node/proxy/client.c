@@ -1,5 +1,6 @@
-/* The proxy's state of a connection, and the worker part that drives it. Callbacks of sockets and timers only put a client
- * on the ready list; jobs end in one place, at the start of a pass. */
+/* node/proxy/client.c: a connection's proxy state, and the worker hooks that drive it. Socket
+ * and timer callbacks only put a client on the ready list. Jobs complete in one place, go_on(),
+ * at the start of an event-loop iteration. */
 #include "node/proxy/proxy_priv.h"
 #include "shard/exec/engines.h"
 

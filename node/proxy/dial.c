@@ -1,5 +1,6 @@
-/* How an upstream gets its socket: the ctl thread dials the bus port of the other node, and at both ends the bus hands the
- * connection to a worker. A node reaches itself by a socket pair. */
+/* node/proxy/dial.c: gets an upstream its socket. The control thread dials the other node's bus
+ * port, and at both ends the bus hands the connection to a worker. A node connects to itself
+ * through a socket pair. */
 #include <unistd.h>
 
 #include "node/cluster/cluster.h"
@@ -9,24 +10,28 @@
 #include "shard/rt/sock.h"
 #include "shard/rt/tls.h"
 
-/* A bus drops hellos beyond BUS_STRANGERS_MAX, so a crowd of new clients dials a few at a time. */
+/* The bus drops handshakes beyond BUS_STRANGERS_MAX, so a burst of new clients dials only a few
+ * at a time. */
 #define DIALS_AT_ONCE 8u
-#define DIAL_TURN_MS 100u /* then the next one starts, even if this one has not ended */
+/* After this long the next dial starts, even if this one has not finished. */
+#define DIAL_TURN_MS 100u
 
 struct dial {
     struct dial *next;
     struct loop_post post;
     struct topo_id node;
     bool repeated;
-    uint64_t tag; /* a serial number << 32 | the connection's index * SHARDS_MAX + its worker */
+    uint64_t tag; /* The tag is serial << 32 | (connection index * SHARDS_MAX + worker). */
 };
 struct arrival {
     struct inbox_link link;
-    struct bus_bulk bulk; /* fd -1: the node cannot be reached; tag 0: it has dialled us */
+    /* An fd of -1 means that the node is unreachable. Tag 0 means that it dialed us. */
+    struct bus_bulk bulk;
 };
 
 static struct inbox arrivals[SHARDS_MAX];
-static bool listens[SHARDS_MAX]; /* the ctl thread starts before some workers and ends after some */
+/* Which workers accept arrivals. The control thread may start before a worker and outlive it. */
+static bool listens[SHARDS_MAX];
 static pthread_mutex_t listens_lock = PTHREAD_MUTEX_INITIALIZER;
 
 static void discard(struct bus_bulk bulk)
@@ -36,7 +41,7 @@ static void discard(struct bus_bulk bulk)
     buf_free(&bulk.unsent);
 }
 
-/* ---- the ctl thread */
+/* ---- on the control thread */
 
 static struct dial *waiting, **waiting_tail = &waiting;
 static struct {
@@ -94,7 +99,8 @@ static void dial_some(struct loop *l)
         }
 }
 
-/* At every tick, for the bus is opened anew when the node joins another cluster. */
+/* Registers on_bulk() at every tick, because the bus is reopened when the node joins another
+ * cluster. */
 static void take_bulk(struct loop *l)
 {
     if (loop_bus(l) != NULL) bus_take_bulk(loop_bus(l), on_bulk);
@@ -116,7 +122,7 @@ static void queue_dial(struct loop_post *post, struct loop *l)
     waiting_tail = &d->next;
 }
 
-/* ---- workers */
+/* ---- on the workers */
 
 void dial__listen(struct worker *w, bool on)
 {

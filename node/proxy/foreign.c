@@ -1,4 +1,6 @@
-/* While a slot is copied to another group, both have its keys. In answers about the whole cluster only the owner counts them. */
+/* node/proxy/foreign.c: leaves out the keys that a node holds but does not own. While a slot is
+ * being copied, two groups have its keys, and only the owner may count them in a cluster-wide
+ * answer. It runs on the workers. */
 #include "node/proxy/proxy_priv.h"
 #include "shard/db/hidden.h"
 
@@ -12,7 +14,8 @@ bool *proxy_foreign_slots(const struct worker *w)
         memset(foreign + r.first, false, r.last + 1u - r.first);
     }
     for (uint32_t i = 0; i < m->marks_count; i++)
-        foreign[m->marks[i].slot] = false; /* MIGRATE leaves each key on one node */
+        /* With MIGRATE each key is on one node, so both nodes count theirs. */
+        foreign[m->marks[i].slot] = false;
     return foreign;
 }
 

@@ -1,11 +1,13 @@
-/* The queue of a client's forwarded requests. A fragment is sent again only if it is known not to have run. While one waits
- * for that the client starts nothing new, and the queue is sent one job at a time: so a redirect reorders nothing. */
+/* node/proxy/job.c: the queue of a client's forwarded requests, on its worker. A fragment is
+ * resent only if it is known not to have run, or if it only reads. While one awaits a retry, the
+ * client starts nothing new and the queue is sent one job at a time, so a redirect never
+ * reorders requests. */
 #include <stdio.h>
 
 #include "node/proxy/proxy_priv.h"
 
 #define RETRY_PAUSE_MS_MAX 100u
-#define RETRY_MS_MAX 5000u /* enough for a failover */
+#define RETRY_MS_MAX 5000u /* Total retry time, long enough for a failover. */
 
 struct proxy_job *job__new(struct conn *c, uint32_t flags, job_merge *merge)
 {
@@ -95,7 +97,8 @@ void job__add_primaries(struct proxy_job *j, const struct bytes *argv, uint32_t 
     add_primaries(j, model.request);
 }
 
-/* Answers that were given under different layouts do not add up, so such a job starts over. */
+/* Moves the job to the newest slot map. Answers given under different layouts cannot be
+ * combined, so a job for all primaries then starts over. */
 static void take_newest_map(struct proxy_job *j)
 {
     struct slotmap *newest = j->client->worker->map;
@@ -126,7 +129,8 @@ static void set_error(struct fragment *f, const char *code, const char *what)
     buf_addf(&f->reply, "-%s Node %s %s\r\n", code, topo_id_hex(f->node).text, what);
 }
 
-/* If the client has waited long enough, the error in f->reply stands. */
+/* Schedules the fragment to be sent again. If the retry time is used up, the error in f->reply
+ * becomes final. */
 static void retry(struct fragment *f)
 {
     assert(f->state != FRAGMENT_DONE && f->reply.len > 0);
@@ -153,7 +157,8 @@ void fragment__not_delivered(struct fragment *f)
 void fragment__outcome_unknown(struct fragment *f)
 {
     assert(f->state == FRAGMENT_SENT);
-    if ((f->job->flags & JOB_SAME_LAYOUT) && !f->job->client->saw_eof) { /* it only reads */
+    /* Such a job only reads, so it is safe to retry. */
+    if ((f->job->flags & JOB_SAME_LAYOUT) && !f->job->client->saw_eof) {
         fragment__not_delivered(f);
         return;
     }
@@ -168,7 +173,8 @@ static bool is_redirect(const struct fragment *f, const char *kind)
     return proxy__begins(buf_bytes(&f->reply), start);
 }
 
-/* More than the error's code is compared: a script that has run may answer with any code. */
+/* Returns true if the reply proves that the command did not run. It compares more than the error
+ * code, because a script that did run can return any code. */
 static bool has_not_run(const struct fragment *f)
 {
     struct bytes reply = buf_bytes(&f->reply);
@@ -192,7 +198,8 @@ void fragment__answered(struct fragment *f)
 
 /* ---- sending */
 
-/* The address in a redirect is not needed: the control log brings the same news to this node. */
+/* Returns the group to send the fragment to. The address in a redirect is ignored, because the
+ * Raft log brings the same change to this node's map. */
 static uint16_t group_for(struct fragment *f)
 {
     const struct slotmap *m = f->job->map;
@@ -205,7 +212,8 @@ static uint16_t group_for(struct fragment *f)
     return m->group_of[f->slot];
 }
 
-/* A watch serves one attempt, on the connection that it was made on. */
+/* Consumes the client's WATCH, and returns true if it still holds. It is valid for one attempt,
+ * and only on the connection on which it was made. */
 static bool use_watch(const struct fragment *f)
 {
     struct proxy_client *p = f->job->client;

@@ -1,14 +1,18 @@
-/* The far end of an upstream: an ordinary connection, whose requests are never forwarded again, with a few more commands.
+/* node/proxy/peer.c: the far end of an upstream, on the worker that accepted it. A peer is an
+ * ordinary connection whose requests are never forwarded again. Once it has refused a request it
+ * is fenced: it refuses all later ones until @RESUME, so that a pipeline cannot run out of
+ * order. It has these extra commands:
  *
  *   @SESSION proto access durability layout user rules [workspace prefix]
- *                                                         how the following requests run; no reply
- *   @RESUME                                               lifts the fence; no reply
- *   @UNWATCH                                              UNWATCH, whoever the user is; no reply
- *   @DBSIZE                                               the number of keys in its own slots
- *   @DEFINITIONS                                          a node of feature level 1 asks this before its first slot
- *   @ASKING                                               ASKING, whoever the user is
- *   @CLOCK time                                           a round of TEMPORAL.SNAPSHOT_AT
- *   @ASK question                                         the answers of all shards to a question of the search engine */
+ *                   sets how the following requests run; no reply
+ *   @RESUME         lifts the fence; no reply
+ *   @UNWATCH        UNWATCH without an ACL check; no reply
+ *   @ASKING         ASKING without an ACL check
+ *   @DBSIZE         counts the keys in this node's own slots
+ *   @DEFINITIONS    sent by a node at feature level 1 before it gets its first slot
+ *   @ASK request    sends a search request to all shards and returns their answers
+ *   @CLOCK time     the same for one round of TEMPORAL.SNAPSHOT_AT
+ *   @SERIES request the same for a time-series query by labels */
 #include "node/acl/acl.h"
 #include "node/catalog/catalog.h"
 #include "node/commands.h"
@@ -57,11 +61,13 @@ bool peer__layout_held(struct call *c)
 
 /* ---- the session */
 
-/* The client's own node has checked the request. Only what a script or a trigger does has to be checked where it runs. */
+/* The client's own node has already checked the request's ACL. Only the commands of a script or
+ * trigger must be checked where they run. */
 uint32_t peer__user_flags(const struct cmd_spec *spec)
 {
     if (spec->spread == SPREAD_SCRIPT) return JOB_SCRIPT;
-    /* The spec may be the copy that a workspace with a quota uses, which has another function. */
+    /* Compare the original spec: a workspace with a quota uses a copy with another `run`
+     * function. */
     return commands_by_id(spec->id)->run == queue_run_trigger ? JOB_AS_USER : 0;
 }
 
@@ -127,7 +133,8 @@ static void run_resume(struct call *call)
 bool peer__admits(struct conn *c, const struct request *rq)
 {
     const struct proxy_client *p = proxy__of(c);
-    if (rq->spec->flags & CMD_NO_AUTH) return true; /* those about the connection */
+    /* Commands about the connection itself always run. */
+    if (rq->spec->flags & CMD_NO_AUTH) return true;
     if (p->peer.fenced || (p->peer.layout != 0 && p->peer.layout != peer__layout(c->worker->map)))
         dispatch_refuse(c, rq, RESEND_ERROR);
     else if (node_loading())
@@ -139,7 +146,9 @@ bool peer__admits(struct conn *c, const struct request *rq)
             "has other rules. Define the user alike on all nodes");
     else
         return true;
-    proxy__of(c)->peer.fenced = true; /* if that was MULTI, its commands must not run one by one */
+    /* Fence the peer: if the refused command was MULTI, the commands after it must not run one
+     * by one. */
+    proxy__of(c)->peer.fenced = true;
     return false;
 }
 
@@ -161,11 +170,13 @@ static void run_definitions(struct call *call)
         reply_array(call->reply, 0);
 }
 
-/* It is admitted and counted as the public command `like`. */
+/* Builds the command spec of a peer command, which is admitted and counted like the public
+ * command `like`. */
 static struct cmd_spec derive(const char *like, const char *name, int16_t arity, cmd_run_conn *run)
 {
     const struct cmd_spec *model = commands_by_own_name(like);
-    if (model == NULL) return (struct cmd_spec){.name = NULL}; /* a program without that engine */
+    /* This program was built without that engine. */
+    if (model == NULL) return (struct cmd_spec){.name = NULL};
     struct cmd_spec spec = *model;
     spec.name = name;
     spec.arity = arity;

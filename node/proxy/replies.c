@@ -1,4 +1,4 @@
-/* How the replies of several nodes become one. */
+/* node/proxy/replies.c: merges the replies of several nodes into one, on the client's worker. */
 #include "node/proxy/proxy_priv.h"
 #include "node/workspace/workspace.h"
 #include "shard/resp/value.h"
@@ -8,7 +8,8 @@ static struct bytes unmerged(const struct fragment *f)
     return bytes_view(f->reply.data + f->merged, f->reply.len - f->merged);
 }
 
-/* ---- reading. Another node may run another version, so a reply of another shape sets `malformed` of its job. */
+/* ---- Parsing. Another node may run another version, so an unexpected reply sets the job's
+ * `malformed` instead of asserting. */
 
 static void note_malformed(struct fragment *f)
 {
@@ -16,7 +17,8 @@ static void note_malformed(struct fragment *f)
     f->merged = f->reply.len;
 }
 
-/* The number in the head of the next value, which is of one of these types. 0 if it is not. */
+/* Reads the number in the header of the next value, whose type must be one of `types`. Returns 0
+ * otherwise. */
 static int64_t next_head(struct fragment *f, const char *types)
 {
     struct bytes rest = unmerged(f);
@@ -71,7 +73,7 @@ struct bytes fragment__next_value(struct fragment *f)
 void replies__first(struct proxy_job *j, struct reply *r)
 {
     const struct fragment *f = j->fragments;
-    while (f->reply.data[0] == '-') /* JOB_CATALOG */
+    while (f->reply.data[0] == '-') /* Skip the errors that JOB_CATALOG tolerates. */
         f++;
     reply_raw(r, unmerged(f));
 }
@@ -84,7 +86,7 @@ void replies__sum(struct proxy_job *j, struct reply *r)
     reply_i64(r, sum);
 }
 
-/* WS INFO: the definition as the first node has it, and the usage of all. */
+/* Merges WS INFO: the definition from the first node, and the usage summed over all nodes. */
 void replies__workspace(struct proxy_job *j, struct reply *r)
 {
     int64_t sums[WORKSPACE_INFO_SUMS] = {0};
@@ -117,7 +119,7 @@ void replies__by_key(struct proxy_job *j, struct reply *r)
         struct bytes element = unmerged(f);
         if (element.len == 0) note_malformed(f);
         int64_t len = resp_value_skip(element.data, element.len);
-        if (len <= 0) { /* a script in a transaction can answer anything */
+        if (len <= 0) { /* A script inside a transaction can return a reply of any shape. */
             reply_error(r, "ERR The command has run, but a reply in its transaction is too deep or "
                            "has too long a line to be forwarded");
             continue;
@@ -155,7 +157,9 @@ void replies__all_true(struct proxy_job *j, struct reply *r)
 
 /* ---- lists of keys */
 
-/* While a slot is copied whole, two nodes have its keys and the owner's count. MIGRATE leaves each key on one node. */
+/* Returns true if a key of `slot` that node `id` reported should be listed. During an atomic
+ * migration two nodes have the key, and only the owner's counts. With MIGRATE each key is on one
+ * node, so either node's counts. */
 static bool counts_on(const struct slotmap *m, struct topo_id id, uint16_t slot)
 {
     const struct slotmap_group *owner = slotmap_owner(m, slot);

@@ -1,4 +1,5 @@
-/* Which requests leave this node, for which nodes, and when. */
+/* node/proxy/route.c: decides, on the client's worker, whether a request runs here or is
+ * forwarded, to which nodes, and when it may start. */
 #include "node/acl/acl.h"
 #include "node/catalog/catalog.h"
 #include "node/cluster/cluster.h"
@@ -11,7 +12,8 @@
 #include "node/workspace/workspace.h"
 #include "shard/rt/sock.h"
 
-#define PIPELINED_JOBS_MAX 64u /* bounds the replies on their way to a client that does not read */
+/* Bounds the replies in flight for a client that does not read them. */
+#define PIPELINED_JOBS_MAX 64u
 
 uint16_t route__slot(struct worker *w, const struct request *rq)
 {
@@ -35,7 +37,8 @@ bool route__is_migrating(const struct slotmap *m, uint16_t slot)
     return false;
 }
 
-/* A request that may be answered by ASK goes through an upstream even to this node, so that the client never sees that. */
+/* A migrating slot never counts as local. Its requests go through an upstream even to this node,
+ * so that the proxy handles any ASK and the client never sees it. */
 bool route__is_local(const struct worker *w, uint16_t slot)
 {
     if (slot >= SLOT_COUNT) return slot == NO_SLOT;
@@ -58,7 +61,8 @@ enum proxy_verdict route__refuse(struct conn *c, const struct request *rq, const
 
 /* ---- the order of a pipeline */
 
-/* May a request for that slot start before the client's jobs have ended? On one upstream it runs behind them. */
+/* Returns true if a request for `slot` may start while the client's earlier jobs are in flight.
+ * Requests on the same upstream still run in order. */
 static bool may_overlap(const struct conn *c, uint16_t slot)
 {
     const struct proxy_client *p = proxy__of(c);
@@ -77,13 +81,14 @@ bool route__may_start(struct conn *c, const struct request *rq, bool overlaps)
         dispatch__stall(c->worker, c, CONN_WAIT_ORDER);
         return false;
     }
-    struct request inspected = *rq; /* these steps do not rewrite it */
+    /* Pass a copy; these admission steps do not rewrite the request. */
+    struct request inspected = *rq;
     if ((c->flags & CONN_INSPECTED) && !admit_inspect(c, &inspected)) return false;
     proxy__client(c)->wrote |= (rq->spec->flags & MAY_WRITE) != 0;
     return true;
 }
 
-/* For a request that runs on this node. */
+/* Lets a request run on this node, but only after the client's forwarded requests have finished. */
 static enum proxy_verdict after_jobs(struct conn *c, const struct request *rq)
 {
     (void)rq;
@@ -115,7 +120,8 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
         if (route__may_start(c, rq, false)) split__by_slot(c, rq);
         return PROXY_TAKEN;
     }
-    /* A blocked client is redirected when its slot moves, so it waits behind an upstream even on this node. */
+    /* A blocked client is redirected when its slot moves, so a blocking command goes through an
+     * upstream even to this node. */
     uint32_t flags = may_block(rq)                       ? JOB_BLOCKS
                      : route__is_migrating(w->map, slot) ? 0
                                                          : JOB_PIPELINED;
@@ -130,7 +136,7 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
     return PROXY_TAKEN;
 }
 
-/* ---- commands with a rule of their own */
+/* ---- commands with their own routing rule */
 
 static enum proxy_verdict end_watch(struct conn *c, const struct request *rq)
 {
@@ -168,7 +174,8 @@ static bool is_primary(const struct worker *w)
 
 static const struct rule {
     enum proxy_verdict (*route)(struct conn *c, const struct request *rq);
-    job_merge *merge; /* instead: it goes to all primaries */
+    /* If `route` is NULL, the request goes to all primaries and this merges the replies. */
+    job_merge *merge;
     uint32_t flags;
 } rules[VIA_KINDS] = {
     [VIA_SLOT] = {.route = by_keys},
@@ -180,7 +187,8 @@ static const struct rule {
     [VIA_ALL_PICK] = {NULL, replies__any, JOB_SAME_LAYOUT},
     [VIA_SCRIPTS] = {NULL, replies__first, JOB_SLOTLESS | JOB_OWN_NODE},
     [VIA_SCRIPTS_EXIST] = {NULL, replies__all_true, JOB_SLOTLESS | JOB_OWN_NODE},
-    /* These two only while the cluster is at feature level 1. From then on the catalog takes their commands. */
+    /* The next two rules apply only at cluster feature level 1. At later levels the catalog
+     * handles their commands. */
     [VIA_FUNCTIONS] = {NULL, replies__first, JOB_SLOTLESS},
     [VIA_CATALOG] = {NULL, replies__first, JOB_SLOTLESS | JOB_CATALOG},
     [VIA_CATALOG_SUM] = {NULL, replies__workspace, JOB_SLOTLESS | JOB_CATALOG},
@@ -207,10 +215,12 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
     return PROXY_TAKEN;
 }
 
-/* A transaction ends in the mode in which it began to watch. */
+/* Returns true if the connection's requests may be forwarded. A transaction stays in the mode in
+ * which its WATCH began. */
 static bool is_proxied(const struct conn *c)
 {
-    if (c->flags & CONN_TXN) return false; /* a forwarded write would take effect at once */
+    /* A forwarded write would take effect at once, outside the TXN. */
+    if (c->flags & CONN_TXN) return false;
     if (proxy__of(c) != NULL && proxy__of(c)->watch.slot != NO_SLOT) return true;
     bool by_port = proxy__of(c) != NULL && proxy__of(c)->on_proxy_port;
     /* A client in a workspace cannot compute the slots of its keys. */
@@ -239,7 +249,7 @@ static enum proxy_verdict proxy__route(struct conn *c, const struct request *rq)
     return rule->route != NULL ? rule->route(c, rq) : to_primaries(c, rq, rule);
 }
 
-/* False: replied, or it waits. */
+/* Admits a request that is to run on this node. Returns false if it was answered or postponed. */
 static bool is_served_here(struct conn *c, const struct request *rq)
 {
     if (unlikely(migration_moving[c->worker->index])) {
@@ -286,7 +296,7 @@ bool proxy_admit(struct conn *c, struct request *rq)
     enum proxy_verdict verdict = direct ? PROXY_LOCAL : proxy__route(c, rq);
     if (verdict != PROXY_LOCAL) return verdict == PROXY_QUEUE;
     if (is_served_here(c, rq)) return admit_locally(c, rq);
-    /* What a peer has sent behind a refused request is refused too. */
+    /* Fence a peer, so that the requests it sent after the refused one are refused too. */
     if (conn_is_peer(c) && c->skip_batch != c->worker->batch_id) proxy__of(c)->peer.fenced = true;
     return false;
 }

@@ -1,6 +1,7 @@
-/* SCAN over all primaries, one group after the other. A client's cursor holds the group, that node's own cursor, and a tag of
- * the layout. Once slots have moved or a primary has changed, the tag is stale and the scan starts over: SCAN may repeat keys,
- * but must miss none. */
+/* node/proxy/scan.c: SCAN over all primaries, one group after another, on the client's worker.
+ * The client's cursor encodes the group, that node's own cursor and a tag of the slot layout. If
+ * slots move or a primary changes, the tag no longer matches and the scan starts over: SCAN may
+ * repeat keys but must not miss any. */
 #include "node/proxy/proxy_priv.h"
 #include "shard/base/crc.h"
 #include "shard/db/cursor.h"
@@ -9,10 +10,11 @@
 
 struct place {
     uint32_t group;
-    uint64_t at; /* slot << 32 | position (shard/db/cursor.h) */
+    uint64_t at; /* The position within the node: slot << 32 | position (shard/db/cursor.h). */
 };
 
-static uint64_t tag_of(const struct slotmap *m) /* never 0 */
+/* Returns a tag of the slot layout and the primaries' incarnations. It is never 0. */
+static uint64_t tag_of(const struct slotmap *m)
 {
     uint64_t sum = peer__layout(m);
     for (const struct slotmap_group *g = m->groups; g < m->groups + m->groups_count; g++) {
@@ -22,7 +24,8 @@ static uint64_t tag_of(const struct slotmap *m) /* never 0 */
     return sum % (TAGS - 1) + 1;
 }
 
-/* Older nodes take places only. Newer ones take them too, except in slot 0, where a cursor goes back as it came. */
+/* Returns the cursor to send to a node. Older nodes accept only raw positions. Newer nodes
+ * accept them too, except in slot 0, where they need the cursor form that they returned. */
 static uint64_t for_node(struct place p)
 {
     return db_scan_slot(p.at) > 0 ? p.at : cursor_of_place(p.at);

@@ -1,6 +1,7 @@
-/* A question of the search engine goes to the shards of all primaries. The engine joins their answers as it joins those of
- * one node, so scores, orders and groups are those of one index over all keys. TEMPORAL.SNAPSHOT_AT and queries
- * for time series by their labels ask likewise. */
+/* node/proxy/scatter.c: sends an engine's request from the client's worker to the shards of all
+ * primaries. The engine merges their answers just as it merges those of one node's shards, so a
+ * search has the scores, order and groups of one index over all keys. TEMPORAL.SNAPSHOT_AT and
+ * time-series queries by label work the same way. */
 #include "engines/engines.h"
 #include "node/dispatch/dispatch.h"
 #include "node/proxy/proxy_priv.h"
@@ -11,7 +12,7 @@ struct scatter {
     void *arg;
 };
 
-/* The engines whose questions go to all primaries, each with the command that carries them. */
+/* The engines whose requests go to all primaries, and the peer command that carries each. */
 enum { SEARCH, CLOCK, SERIES, SCATTERED };
 static const struct {
     const char *engine, *command;
@@ -36,7 +37,8 @@ static void reply_parts(struct call *c, void *arg, const struct bytes *parts, ui
         reply_bulk(c->reply, parts[i]);
 }
 
-/* Another node is told only about the slots that this group answers for. */
+/* Returns the slots to leave out. A peer gets results only for the slots that this group answers
+ * for. */
 static bool *foreign_for(const struct conn *c)
 {
     return conn_is_peer(c) ? proxy_foreign_slots(c->worker) : NULL;
@@ -65,7 +67,8 @@ void scatter__answer_series(struct call *c)
 
 /* ---- on the client's node */
 
-/* A node has at least one shard, and the answer of each begins with a byte that says whether it failed. */
+/* Collects the shards' answers from one node's reply. There must be at least one, and none may
+ * be empty, because each begins with a status byte. */
 static void add_parts(struct buf *parts, struct fragment *f)
 {
     int64_t count = fragment__next_count(f);
@@ -88,7 +91,7 @@ static void join_nodes(struct call *c, void *arg, const struct bytes *none, uint
         add_parts(&parts, &s->job->fragments[i]);
     if (s->job->malformed) error = BYTES_LIT(MALFORMED_ERROR "\r\n");
     if (error.len > 0) {
-        error.len -= 2; /* without CRLF it reads as the answer of a shard that failed */
+        error.len -= 2; /* Without its CRLF, the error has the form of a failed shard's answer. */
         parts.len = 0;
         buf_add(&parts, &error, sizeof error);
     }

@@ -1,4 +1,5 @@
-/* MGET, MSET, DEL and their like over several slots: one command for each slot. */
+/* node/proxy/split.c: splits a multi-key command such as MGET, MSET or DEL into one command per
+ * slot, on the client's worker. */
 #include <stdio.h>
 
 #include "node/commands.h"
@@ -49,7 +50,8 @@ static void add_words(struct fragment *f, const struct bytes *words, uint32_t co
 void split__by_slot(struct conn *c, const struct request *rq)
 {
     uint32_t step = (uint32_t)rq->spec->keys.step;
-    uint32_t trailing = (uint32_t)(-rq->spec->keys.last - 1); /* words behind the keys */
+    /* Arguments after the keys, which every fragment repeats. */
+    uint32_t trailing = (uint32_t)(-rq->spec->keys.last - 1);
     if ((rq->argc - 1 - trailing) % step != 0) {
         char error[128];
         (void)snprintf(error, sizeof error, "ERR wrong number of arguments for '%s' command",

@@ -1,10 +1,12 @@
-/* MULTI queues on the client's node, and EXEC sends the whole transaction to the primary of its slot. WATCH goes there at
- * once. If that connection is lost or the slot moves, EXEC answers as if a watched key had changed. */
+/* node/proxy/transaction.c: forwards transactions, on the client's worker. MULTI queues commands
+ * on the client's node, and EXEC sends them all to the primary of their slot. WATCH is forwarded
+ * at once. If its connection is lost or the slot moves, EXEC replies as if a watched key had
+ * changed. */
 #include "node/acl/acl.h"
 #include "node/dispatch/forward.h"
 #include "node/proxy/proxy_priv.h"
 
-#define WATCH_LOST UINT64_MAX /* the tag of no upstream */
+#define WATCH_LOST UINT64_MAX /* A tag that matches no upstream. */
 
 static void add_word(struct fragment *f, const char *command)
 {
@@ -30,7 +32,8 @@ static void note_watch(struct proxy_job *j, struct reply *r)
 
 enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq)
 {
-    if (c->flags & CONN_MULTI) return PROXY_QUEUE; /* WATCH itself refuses that */
+    /* WATCH's own handler refuses to run inside MULTI. */
+    if (c->flags & CONN_MULTI) return PROXY_QUEUE;
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     uint16_t slot = route__slot(c->worker, rq), watched = proxy__client(c)->watch.slot;
     if (slot == MANY_SLOTS || (watched != NO_SLOT && watched != slot))
@@ -43,12 +46,12 @@ enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq)
 
 /* ---- EXEC */
 
-struct survey { /* of the queued commands */
+struct survey { /* A summary of the queued commands. */
     uint16_t slot, first_slot;
     uint32_t commands;
-    uint32_t user_flags; /* enum job_flag */
+    uint32_t user_flags; /* Bits of enum job_flag. */
     bool writes, indivisible;
-    const char *refusal; /* why they cannot be forwarded */
+    const char *refusal; /* Why the commands cannot be forwarded, or NULL. */
 };
 
 static bool runs_anywhere(const struct cmd_spec *spec)
@@ -95,7 +98,8 @@ static void forward_exec(struct conn *c, const struct request *rq, const struct 
 struct dealer {
     struct proxy_job *job;
     uint32_t dealt;
-    uint16_t slot; /* a command without keys, such as PUBLISH, goes with the one before it */
+    /* The last slot seen. A command without keys, such as PUBLISH, joins the one before it. */
+    uint16_t slot;
 };
 
 static void deal_queued(struct conn *c, const struct request *rq, void *ctx)
@@ -108,7 +112,7 @@ static void deal_queued(struct conn *c, const struct request *rq, void *ctx)
     fragment__add_command(f, rq->argv, rq->argc);
 }
 
-/* cluster-proxy-split-multi: one transaction for each slot. */
+/* Runs one transaction per slot, as cluster-proxy-split-multi allows. */
 static void split_exec(struct conn *c, const struct request *rq, const struct survey *s)
 {
     struct proxy_job *j = job__new(c, JOB_UNWATCH | s->user_flags, replies__by_key);

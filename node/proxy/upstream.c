@@ -1,10 +1,12 @@
-/* The connection of one client to one node: fragments go out, and replies come back in the same order. */
+/* node/proxy/upstream.c: one client's connection to one node, on the client's worker. Replies
+ * come back in the order in which the fragments were sent. */
 #include "node/cluster/cluster.h"
 #include "node/dispatch/forward.h"
 #include "node/proxy/proxy_priv.h"
 #include "shard/resp/value.h"
 
-#define SILENT_S_MAX 300u /* without a majority of voters nobody declares a node failed */
+/* A timeout of last resort: without a majority of voters, no node is ever declared failed. */
+#define SILENT_S_MAX 300u
 #define KEEP_BYTES 512u
 
 struct upstream *upstream__find(const struct proxy_client *p, struct topo_id id)
@@ -89,7 +91,8 @@ void upstream__send(struct fragment *f)
     if (u->fenced && u->sent == NULL) {
         buf_add_bytes(out, BYTES_LIT("*1\r\n$7\r\n@RESUME\r\n"));
         u->fenced = false;
-        u->session.len = 0; /* a user that the peer lacked may be there now */
+        /* Resend @SESSION, because a user that the peer lacked may exist by now. */
+        u->session.len = 0;
     }
     if (f->job->flags & JOB_UNWATCH) buf_add_bytes(out, BYTES_LIT("*1\r\n$8\r\n@UNWATCH\r\n"));
     update_session(u, f->job, out);
@@ -112,8 +115,8 @@ void upstreams__flush(struct proxy_client *p)
 
 /* ---- receiving */
 
-/* Of the next value, without the elements of an aggregate. A script chooses the text of a status, an error or a big number,
- * so those pass at any length. */
+/* Returns the length of the next RESP value, not counting an aggregate's elements. A script
+ * controls the text of a status, error or big number, so those may have any length. */
 static int64_t token_length(struct bytes in, int64_t *count_out)
 {
     const uint8_t *line_end = memchr(in.data, '\n', in.len);
@@ -126,7 +129,8 @@ static int64_t token_length(struct bytes in, int64_t *count_out)
     return resp_value_skip(in.data, in.len);
 }
 
-/* As resp_value_skip(), but goes on where the last call ended: a long reply arrives in many pieces. */
+/* Works like resp_value_skip(), but resumes where the last call stopped, because a long reply
+ * arrives in many pieces. */
 static int64_t reply_length(struct upstream *u, struct bytes in)
 {
     assert(u->scanned <= in.len);
@@ -200,7 +204,8 @@ static bool is_hopeless(const struct upstream *u)
 
 void upstreams__cron(struct proxy_client *p)
 {
-    /* As on one node, a search is cancelled a second after its client has stopped sending. */
+    /* As on a single node, cancel a search one second after its client has closed its sending
+     * side. */
     bool cancelled = p->saw_eof && p->jobs != NULL && p->jobs->ask != NULL;
     p->saw_eof = (p->conn->flags & CONN_EOF) != 0;
     for (struct upstream *u = p->upstreams; u != NULL; u = u->next) {
@@ -210,7 +215,7 @@ void upstreams__cron(struct proxy_client *p)
             u->lost = true;
             proxy__wake(p);
         } else if (u->link == NULL) {
-            dial__start(u); /* the bus does not tell of a dial that failed */
+            dial__start(u); /* Dial again, because the bus does not report a failed dial. */
         } else if (u->sent == NULL) {
             buf_shrink(&u->link->in, KEEP_BYTES);
             buf_shrink(&u->link->out, KEEP_BYTES);
