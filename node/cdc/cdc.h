@@ -1,4 +1,6 @@
-/* node/cdc/cdc.h: change capture, as the rest of the node sees it. */
+/* node/cdc/cdc.h: the interface of change data capture (CDC). A background reader thread turns
+ * the WAL files into change events, so writes do no CDC work; the workers only pass requests to
+ * it and send its replies. README.md has the overview. */
 #ifndef MOON_NODE_CDC_CDC_H
 #define MOON_NODE_CDC_CDC_H
 
@@ -11,14 +13,18 @@ struct cdc_opts {
     uint64_t max_lag_bytes;
 };
 extern struct cdc_opts cdc_opts;
-void cdc_settings_changed(void); /* all shards are paused, or there are none yet */
+/* Applies the CDC settings. The shards must be paused or not started yet. */
+void cdc_settings_changed(void);
 
 bool cdc_is_subscribed(const struct conn *c);
 void cdc_unsubscribe(struct conn *c);
-/* Before the logs' directory is closed. Waits for the reader. */
+/* Makes the reader let go of the WAL, and waits for it. Call it before the WAL directory is
+ * closed. */
 void cdc_release_log(void);
-/* A migration's source, while its hash slots are frozen; it blocks. If the cluster has a change stream, this ends the source's part
- * in it, and adds commands to the link that begin the target's. Returns how many, or -1. */
+/* Hands the cluster's change stream over during a slot migration. The source calls it while the
+ * hash slots are frozen; it blocks until the source's next tick is confirmed. It then queues
+ * commands on the link that order the target's changes after that tick. Returns the number of
+ * commands (0 without a cluster stream), or -1 on failure. */
 struct link;
 struct topo_id;
 int32_t cdc_hand_over(struct link *to_target, const struct topo_id *own_group_id);

@@ -1,5 +1,7 @@
-/* Most effects are commands already (shard/exec/opcode.def). node/replication/psync/translate.c does a similar job, but it can look at
- * the key; here the unit is all there is. Cursors count changes, so a unit must always give the same number of them. */
+/* node/cdc/change.c: translates each WAL record into commands, on the reader thread. Most
+ * effects already are commands (shard/exec/opcode.def). Unlike
+ * node/replication/psync/translate.c, this code cannot look at the key and has only the record.
+ * Cursors count changes, so a record must always produce the same number of them. */
 #include "node/cdc/change.h"
 
 #include "engines/cdc/group.h"
@@ -72,7 +74,7 @@ static void add(struct adding *a, uint8_t key_at, const struct bytes *words, uin
     a->first_word.len = 0;
 }
 
-/* The words, of which number key_at is the key, and then `rest`. */
+/* Adds a change made of the variadic words followed by `rest`. Word number key_at is the key. */
 #define ADD(a, key_at, rest, rest_count, ...)                                                      \
     do {                                                                                           \
         const struct bytes words_[] = {__VA_ARGS__};                                               \
@@ -91,7 +93,7 @@ static void add_plain(struct adding *a)
 
 /* ---- streams */
 
-/* Without IDMP, which no client may combine with an id. */
+/* Translates XADD without its IDMP option, which a client may not combine with an explicit ID. */
 static void add_xadd(struct adding *a, const struct bytes *args, uint32_t argc)
 {
     struct bytes words[5] = {WORD("XADD")};
@@ -107,7 +109,7 @@ static void add_entry(void *a, const struct bytes *words, uint32_t count)
     ADD(a, 1, words, count, WORD("XADD"));
 }
 
-/* The IDs that producers gave are not captured. */
+/* Translates XCFGSET. The IDs recorded for idempotent producers are not captured. */
 static void add_xcfgset(struct adding *a, const struct bytes *args)
 {
     if (bytes_is(args[1], "NODE")) {
@@ -118,7 +120,8 @@ static void add_xcfgset(struct adding *a, const struct bytes *args)
     }
 }
 
-/* In a whole stream without entries it stands first, and only MKSTREAM lets a client make such a stream. */
+/* Translates XSETID. When an empty stream is logged whole, this effect comes first and must
+ * create the stream, which a client can only do with MKSTREAM. */
 static void add_xsetid(struct adding *a, const struct bytes *args)
 {
     if (a->u.argc == 6 && !a->to->after_entries) {
@@ -135,15 +138,16 @@ static void add_xgroup(struct adding *a, const struct bytes *args)
     if (creates || bytes_is(args[1], "SETID"))
         ADD(a, 2, &WORD("MKSTREAM"), creates, WORD("XGROUP"), args[1], args[0], args[2], args[3],
             WORD("ENTRIESREAD"), args[4]);
-    else if (a->u.argc > 4 && args[3].len == 0 &&
-             bytes_is(args[4], "-1")) /* Only XNACK makes the holder of released entries. */
+    /* Only XNACK can create the pseudo-consumer that holds released entries. */
+    else if (a->u.argc > 4 && args[3].len == 0 && bytes_is(args[4], "-1"))
         ADD(a, 1, NULL, 0, WORD("XNACK"), args[0], args[2], WORD("FAIL"), WORD("IDS"), WORD("1"),
             WORD("0-0"));
     else
         ADD(a, 2, args + 3, a->u.argc > 3, WORD("XGROUP"), args[1], args[0], args[2]);
 }
 
-/* XCLAIM would acknowledge an entry whose message is deleted. */
+/* Translates XCLAIM. Entries whose message is deleted need CDC.APPLY, because the XCLAIM command
+ * would acknowledge them. */
 static void add_xclaim(struct adding *a, const struct bytes *args, uint32_t argc)
 {
     for (uint32_t i = 4; i + 2 < argc; i += 3) {
@@ -204,7 +208,8 @@ static void add_deletions(struct adding *a, const struct bytes *keys, uint32_t c
         ADD(a, 1, NULL, 0, WORD("DEL"), keys[i]);
 }
 
-/* The RENAME is about the new key. The DEL changes nothing after it, but tells a reader that sees only the old key. */
+/* Adds a RENAME for the new key and a DEL for the old one. The DEL changes nothing, but it
+ * informs a consumer whose filter shows only the old key. */
 static void add_rename(struct adding *a, const struct bytes *names)
 {
     uint16_t old_slot = a->u.slot;
@@ -267,7 +272,8 @@ static void add_of_databases(struct adding *a)
     struct cdc_blocks blocks;
     memset(&blocks, 0xff, sizeof blocks);
     cdc_blocks_narrow(&blocks, a->u.log, a->u.logs);
-    if (a->u.opcode == OP_SOME) { /* shard/exec/replay.c */
+    /* OP_SOME wraps an effect that applies to only some hash slots (shard/exec/replay.c). */
+    if (a->u.opcode == OP_SOME) {
         struct bytes slots = *a->u.args++;
         uint16_t opcode;
         struct exec_part part;

@@ -1,4 +1,6 @@
-/* A subscription is a row of blocking reads, each pushed as one batch, for as long as the client has credit. */
+/* node/cdc/client.c: connections that wait for a CDC job or have subscribed, on their worker. A
+ * subscription is a series of blocking reads, each pushed as one batch, for as long as the
+ * client has credit. */
 #include "node/cdc/client.h"
 
 #include "engines/cdc/images.h"
@@ -13,28 +15,30 @@
 #include "shard/base/xxh3.h"
 #include "shard/journal/follow.h"
 
-#define HEARTBEAT_MS 1000 /* a cursor that only passed filtered changes is pushed so often */
-#define UNACKED_BYTES_MAX                                                                          \
-    (3u << 20)       /* with one more batch, below the output limits of subscribers */
-#define LINGER_MS 2u /* between batches of a subscriber that has caught up */
+/* If all changes are filtered out, the advanced cursor is still pushed at this interval. */
+#define HEARTBEAT_MS 1000
+/* Most unacknowledged bytes. Even with one more batch, this stays below the output limits of
+ * subscribers. */
+#define UNACKED_BYTES_MAX (3u << 20)
+#define LINGER_MS 2u /* Delay between batches for a subscriber that has caught up. */
 
 struct cdc_opts cdc_opts;
 
-struct batch { /* pushed and not acknowledged */
+struct batch { /* A batch that was pushed but not yet acknowledged. */
     uint64_t cursor_hash, events, bytes;
 };
 struct client {
     struct conn *conn;
-    struct cdc_job *asked; /* its command waits for this one */
+    struct cdc_job *asked; /* The job that the client's current command waits for. */
     const struct cmd_spec *asked_by;
     uint32_t pend;
-    const struct cmd_spec *subscribed; /* by this command; NULL: it has not */
-    struct cdc_request stream;         /* limit: the credit */
-    bool advances;                     /* It has subscribed to a slot by its name. */
+    const struct cmd_spec *subscribed; /* The command by which the client subscribed, or NULL. */
+    struct cdc_request stream;         /* The subscription's request. Its `limit` is the credit. */
+    bool advances; /* The client subscribed to a CDC slot by name, so CDC.ACK advances that slot. */
     struct cdc_job *reading;
     struct timer linger;
     struct buf batches;
-    struct batch unacked; /* their sums */
+    struct batch unacked; /* Totals over `batches`. */
 };
 
 static struct client *client_of(const struct conn *c)
@@ -80,7 +84,7 @@ static void abandon(struct cdc_job **job)
     *job = NULL;
 }
 
-/* Returns a hash of its text. */
+/* Writes the request's cursor to the reply, and returns a hash of its text. */
 static uint64_t reply_cursor(struct reply *r, const struct cdc_request *rq)
 {
     struct buf text = {.tag = MEM_REPLY};
@@ -145,8 +149,8 @@ static void push_batch(struct client *k, const struct cdc_job *job, struct reply
 {
     const char *error = job->error != NULL ? job->error : lost_right(k, k->subscribed);
     k->reading = NULL;
-    if (error != NULL &&
-        strncmp(error, "TRYAGAIN", 8) == 0) { /* The subscription outlasts an outage. */
+    /* The subscription survives a temporary outage. */
+    if (error != NULL && strncmp(error, "TRYAGAIN", 8) == 0) {
         read_on(k);
         return;
     }
@@ -175,7 +179,8 @@ static void push_batch(struct client *k, const struct cdc_job *job, struct reply
     read_on(k);
 }
 
-/* False: no batch ends there. */
+/* Acknowledges all batches up to `cursor` and resumes reading. Returns false if no batch ends at
+ * that cursor. */
 static bool give_credit(struct client *k, struct bytes cursor)
 {
     const struct batch *all = (const void *)k->batches.data;
@@ -240,7 +245,8 @@ void cdc_ask(struct call *call, const struct cdc_request *rq)
     k->asked = submit(c, rq);
     c->flags |= CONN_WAIT_ORDER;
     if (rq->block_ms < 0) return;
-    c->flags |= CONN_WAIT_PAUSE; /* shown as blocked, closed if its client goes */
+    /* This shows the client as blocked, and lets a disconnect be noticed. */
+    c->flags |= CONN_WAIT_PAUSE;
     atomic_fetch_add_explicit(&node.blocked, 1, memory_order_relaxed);
 }
 
@@ -299,7 +305,8 @@ static void on_done(struct worker *w, struct cdc_job *job)
     mem_free(MEM_REPLY, job, sizeof *job);
 }
 
-/* CLIENT UNBLOCK; an empty error: as after a timeout. False: it is not in CDC.READ BLOCK. */
+/* Implements CLIENT UNBLOCK. An empty `error` ends the read like a timeout. Returns false if the
+ * client is not in CDC.READ BLOCK. */
 static bool cdc_unblock(struct conn *c, struct bytes error)
 {
     struct client *k = client_of(c);
@@ -311,7 +318,7 @@ static bool cdc_unblock(struct conn *c, struct bytes error)
     return true;
 }
 
-/* ---- the part */
+/* ---- the worker's hooks */
 
 static void conn_closed(struct conn *c)
 {
@@ -338,7 +345,8 @@ void cdc_settings_changed(void)
         (void)open_part(node.workers[i]);
 }
 
-/* Slots of an earlier run must be watched even if their consumers never come back. */
+/* Starts the reader if CDC slots exist from an earlier run. Their lag must be checked even if
+ * their consumers never return. */
 static void cron(struct worker *w, int64_t now_ms)
 {
     (void)now_ms;

@@ -1,3 +1,5 @@
+/* node/cdc/commands.c: the command specs and argument parsing of the CDC commands, on the
+ * client's worker. It also implements CDC.APPLY, which runs on the key's shard. */
 #include "node/commands.h"
 
 #include "engines/cdc/group.h"
@@ -12,14 +14,14 @@
 
 #define LIMIT_DEFAULT 256
 #define CREDIT_DEFAULT 4096
-#define STREAM_LEVEL 2u /* the feature level from which slots belong to groups */
+#define STREAM_LEVEL 2u /* The cluster feature level from which CDC slots belong to groups. */
 #define LIMIT_MAX 10000
-#define DEL_BYTES 64u /* in the log, beside its key */
+#define DEL_BYTES 64u /* WAL bytes to reserve for a DEL, in addition to its key. */
 #define ERR_CURSOR                                                                                 \
     "ERR invalid cursor: give one that CDC.READ returned; a read may also begin at 0, at $ (the "  \
     "end) or at @slot"
 
-/* ---- arguments: NULL, or the error */
+/* ---- Argument parsing. Each function returns NULL or an error reply. */
 
 static const char *parse_name(struct bytes name, struct cdc_request *rq)
 {
@@ -31,7 +33,8 @@ static const char *parse_name(struct bytes name, struct cdc_request *rq)
     return NULL;
 }
 
-/* Chooses the route to the slot of that name. A group without hash slots may not know the slots of its cluster. */
+/* Chooses the route for the named CDC slot. A group without hash slots may not know the
+ * cluster's CDC slots, so it always uses a coordinator. */
 static void route_to_slot(struct cdc_request *rq)
 {
     const struct worker *w = worker_self();
@@ -47,7 +50,8 @@ static void route_to_slot(struct cdc_request *rq)
 
 static const char *parse_start(struct bytes text, struct cdc_request *rq)
 {
-    if (text.len > 0) text = fields_cut(&text, '\n'); /* it may come from a file */
+    /* Drop a trailing newline, since the cursor may come from a file. */
+    if (text.len > 0) text = fields_cut(&text, '\n');
     if (bytes_is(text, "0") || bytes_is(text, "$")) {
         rq->start = text.data[0] == '0' ? CDC_FROM_ORIGIN : CDC_FROM_END;
         return rq->verb == CDC_SLOT_ADVANCE ? ERR_CURSOR : NULL;
@@ -66,7 +70,8 @@ static bool in_range(struct bytes text, int64_t min, int64_t max, int64_t *out)
     return num_parse_i64(text, out) && *out >= min && *out <= max;
 }
 
-/* Older clients name the log by its directory. No file is opened by that name. */
+/* Returns true for "*" or the data directory's path, by which older clients name the WAL. No
+ * file is opened by that name. */
 static bool means_all_shards(struct bytes text)
 {
     return bytes_is(text, "*") ||
@@ -95,8 +100,8 @@ static const char *parse_option(struct bytes name, struct bytes value, struct cd
     if (!bytes_is(name, "MATCH")) return ERR_SYNTAX;
     if (value.len > CDC_PREFIX_MAX) return "ERR MATCH takes a prefix of at most 1024 bytes";
     if (value.len > 0) memcpy(rq->view.prefix, value.data, value.len);
-    rq->view.prefix_len =
-        value.len - (value.len > 0 && value.data[value.len - 1] == '*'); /* a habit from SCAN */
+    /* Ignore a trailing *, which users type out of habit from SCAN. */
+    rq->view.prefix_len = value.len - (value.len > 0 && value.data[value.len - 1] == '*');
     return NULL;
 }
 
@@ -158,7 +163,8 @@ static void run_unsubscribe(struct call *c)
 
 /* ---- CDC.SLOT verb [name [cursor] [CLUSTER]] */
 
-/* A slot belongs to the group, unless it begins at a cursor of this node or is made on a replica. */
+/* Chooses the route for a new CDC slot. It belongs to the group, unless it starts at a node
+ * cursor or is created on a replica. */
 static const char *route_new_slot(struct cdc_request *rq, bool of_cluster)
 {
     const struct slotmap *map = worker_self()->map;
@@ -209,7 +215,7 @@ static void run_list(struct call *c)
     run_slot(c, CDC_SLOT_LIST);
 }
 
-/* ---- CDC.PART verb cursor number [limit protocol resp shard db prefix]: member.h */
+/* ---- CDC.PART verb cursor number [limit protocol resp shard db prefix]; see member.h */
 
 static bool parse_part_view(const struct call *c, struct cdc_request *rq)
 {
@@ -304,11 +310,12 @@ static void make_pending(struct exec *x)
     repeat_effect(x, OP_XCLAIM, args, COUNT_OF(args));
 }
 
-/* A change that was made for another value may fail halfway. The log and the replicas then get what it has left. */
+/* Logs the key's whole value after a failed change. A change meant for a different value may
+ * fail halfway, and the WAL and replicas must get what it left behind. */
 static void log_whole_value(struct exec *x, const struct engine_type *type)
 {
     struct engine_key k;
-    if (strcmp(type->name, "graphdata") == 0) return; /* a graph rolls back */
+    if (strcmp(type->name, "graphdata") == 0) return; /* A graph rolls a failed change back. */
     if (!engine_key_open(x, x->argv[1], type, &k) || k.value == NULL ||
         !exec_try_reserve(x,
                           exec_value_log_bytes(k.change.e.record) + x->argv[1].len + DEL_BYTES) ||

@@ -1,5 +1,9 @@
-/* The cursor passes from group to group, and each adds its events and renews its own position in it. Groups do not wait for each other,
- * except where a hash slot has moved: the member stops there until the cursor has passed the move on the other side. */
+/* node/cdc/coordinator.c: serves one request for a group's or cluster's change stream, on its
+ * own thread. It passes the cursor from group to group; each adds its events and updates its own
+ * position.
+ *
+ * Groups do not wait for each other, except where a hash slot has moved. The target's member
+ * then stops until the cursor has passed the move on the source. */
 #include "node/cdc/coordinator.h"
 
 #include <stdio.h>
@@ -16,7 +20,8 @@
 #include "shard/resp/fields.h"
 #include "shard/rt/sock.h"
 
-#define PATIENCE_MS 10000u /* with a group that has no primary; a failover takes less */
+/* How long to wait for a group without a primary. A failover takes less. */
+#define PATIENCE_MS 10000u
 #define REPLY_MS 8000
 #define DIAL_MS 500u
 #define POLL_MS 10u
@@ -35,7 +40,7 @@ static void nap(uint32_t ms)
     (void)nanosleep(&(struct timespec){.tv_nsec = (long)ms * 1000000}, NULL);
 }
 
-/* ---- connections, which are kept between requests */
+/* ---- a pool of connections, reused between requests */
 
 static struct {
     pthread_mutex_t lock;
@@ -64,7 +69,8 @@ void cdc_close_idle_links(void)
     (void)pthread_mutex_unlock(&idle.lock);
 }
 
-/* With a link, puts it aside; with NULL, takes one to that node if there is one. */
+/* Puts `l` into the pool or, if `l` is NULL, takes a connection to that node out of it. Returns
+ * the connection that the caller now owns, if any. */
 static struct link *swap_idle(struct topo_id node_id, struct link *l)
 {
     (void)pthread_mutex_lock(&idle.lock);
@@ -103,15 +109,15 @@ static struct link *open_link(struct topo_id node_id, bool is_self, uint32_t wor
     return NULL;
 }
 
-/* ---- one member */
+/* ---- querying one member */
 
 struct run {
     struct cdc_job *job;
     struct slotmap *map;
     uint16_t me;
     struct buf text;
-    char error[300];  /* of the last member that was asked */
-    struct buf owned; /* CREATE: the hash slots of each group */
+    char error[300];  /* The error from the last member queried. */
+    struct buf owned; /* For CREATE: each group's bitmap of hash slots. */
     bool has_more;    /* A member has not read to its end. */
     bool is_held_up;  /* A group could not be read. */
     uint32_t turn;
@@ -149,7 +155,8 @@ static bool take_reply(struct run *r, const struct resp_value *reply)
     return true;
 }
 
-/* False: r->error says why. A connection that was idle may be dead, so a new one gets a second try. */
+/* Sends CDC.PART to a member. Returns false with the reason in r->error. A pooled connection may
+ * be dead, so the request is then retried on another. */
 static bool ask(struct run *r, uint16_t member, const char *verb, uint64_t number)
 {
     struct topo_id id = r->map->nodes[member].info.id;
@@ -190,7 +197,9 @@ static void fail(struct run *r, const char *error)
     r->job->error = r->job->text;
 }
 
-/* A group without hash slots may be away or not know the slot: if it has changes, another group's wait for them. */
+/* Handles a group's error. A group without hash slots may be unreachable or not know the CDC
+ * slot. That is ignored, because if it does have changes, the group that took its hash slots
+ * waits for them. */
 static void take_failure(struct run *r, const struct slotmap_group *g)
 {
     if (g->slots_count == 0 && r->job->rq.stream.of_cluster &&
@@ -225,7 +234,7 @@ static bool is_in_stream(const struct run *r, const struct slotmap_group *g)
     for (const struct slotmap_group *g = (r)->map->groups;                                         \
          g < (r)->map->groups + (r)->map->groups_count; g++)
 
-/* SLOTMAP_NONE: it has left the cluster. */
+/* Returns the member that holds the snapshot, or SLOTMAP_NONE if it has left the group. */
 static uint16_t snapshot_holder(const struct run *r, const struct stream_place *p)
 {
     for (uint32_t i = 0; i < r->map->nodes_count; i++)
@@ -238,7 +247,8 @@ static uint16_t snapshot_holder(const struct run *r, const struct stream_place *
 
 /* ---- reading */
 
-/* Where the slot stands. The own group is asked first, since a slot of that group needs no other. */
+/* Fetches the CDC slot's position. This node's group is asked first, because a slot of that
+ * group alone needs no other. */
 static void find_slot(struct run *r)
 {
     struct cdc_request *rq = &r->job->rq;
@@ -249,7 +259,8 @@ static void find_slot(struct run *r)
     EACH_GROUP_OF (g, r) {
         if (!rq->stream.of_cluster || g == own_group(r) || r->job->error != NULL) continue;
         if (!ask(r, g->primary, "FIND", 0)) take_failure(r, g);
-        if (!rq->stream.of_cluster) fail(r, PART_NO_SLOT); /* That is another group's own slot. */
+        /* The CDC slot is private to another group. */
+        if (!rq->stream.of_cluster) fail(r, PART_NO_SLOT);
     }
     if (rq->stream.count == 0 && !r->is_held_up) fail(r, PART_NO_SLOT);
     if (!r->is_held_up) rq->start = CDC_FROM_CURSOR;
@@ -293,7 +304,8 @@ static bool is_full(const struct cdc_job *job)
     return job->events >= (uint64_t)job->rq.limit || job->out.len >= BATCH_BYTES;
 }
 
-/* Snapshots come first, one after the other. Then each round begins with another group, so none starves. */
+/* Reads one round of changes. Snapshots come first, one after another. After that each round
+ * starts with a different group, so that none starves. */
 static void read_round(struct run *r)
 {
     struct stream_cursor *c = &r->job->rq.stream;
@@ -315,10 +327,11 @@ static void read_round(struct run *r)
         const struct slotmap_group *g = &r->map->groups[(r->turn + i) % r->map->groups_count];
         if (is_in_stream(r, g)) read_group(r, g);
     }
-    if (r->job->events > 0) r->job->error = NULL; /* It comes again with the next request. */
+    /* Deliver the events now; the next request will meet the error again. */
+    if (r->job->events > 0) r->job->error = NULL;
 }
 
-/* ---- slots */
+/* ---- CDC slots */
 
 static void advance_round(struct run *r)
 {
@@ -332,7 +345,7 @@ static void advance_round(struct run *r)
     }
 }
 
-/* *dropped counts the groups that had it, over all rounds. */
+/* Drops the CDC slot in each group. *dropped counts the groups that had it, across all rounds. */
 static void drop_round(struct run *r, uint32_t *dropped)
 {
     EACH_GROUP_OF (g, r) {
@@ -345,7 +358,8 @@ static void drop_round(struct run *r, uint32_t *dropped)
     if (*dropped == 0 && !r->is_held_up) fail(r, PART_NO_SLOT);
 }
 
-/* The groups begin one after the other. If a hash slot has moved in between, it is in two of them or in none. */
+/* Returns true if the groups' snapshots cover each hash slot exactly once. The groups start at
+ * different times, so a hash slot that moved in between is in two of them or in none. */
 static bool covers_cluster(const struct run *r)
 {
     uint64_t all[SLOT_COUNT / 64] = {0}, bits;
@@ -443,7 +457,7 @@ void cdc_coordinate(struct cdc_job *job)
     cdc_job_return(job);
 }
 
-/* ---- a migration */
+/* ---- slot migration */
 
 static bool await_tick(uint64_t ticket, uint64_t *time_out)
 {
@@ -460,8 +474,8 @@ static bool await_tick(uint64_t ticket, uint64_t *time_out)
 
 int32_t cdc_hand_over(struct link *to_target, const struct topo_id *own_group_id)
 {
-    static struct stream_cursor at = {.of_cluster = true,
-                                      .count = 1}; /* A node has one migration at a time. */
+    /* Static storage is safe, because a node runs one migration at a time. */
+    static struct stream_cursor at = {.of_cluster = true, .count = 1};
     struct buf text = {.tag = MEM_CLUSTER};
     int32_t count = 0;
     if (cdc_group.cluster_count == 0) return 0;

@@ -1,4 +1,6 @@
-/* Decimal numbers between dashes, the last a checksum of the text before it (docs/internals/formats/cdc.md). */
+/* node/cdc/cursor.c: formats, parses and compares cursors, on any thread. A cursor's text is
+ * decimal numbers joined by dashes, and the last is a checksum of the text before it
+ * (docs/internals/formats/cdc.md). */
 #include "node/cdc/cursor.h"
 
 #include "engines/cdc/json.h"
@@ -121,7 +123,7 @@ bool cdc_cursor_lags(const struct cdc_cursor *a, const struct cdc_cursor *b)
     return b->checkpoint == 0 || any_before(a->snapshot, b->snapshot, a->snapshot_logs);
 }
 
-/* ---- of a stream */
+/* ---- stream cursors */
 
 void stream_cursor_format(const char *name, const struct stream_cursor *c,
                           const struct cdc_cursor *local, struct buf *out)

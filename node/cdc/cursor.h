@@ -1,4 +1,6 @@
-/* node/cdc/cursor.h: a position in all logs of a node, never inside a transaction. */
+/* node/cdc/cursor.h: the cursors of change capture and their text form. A node cursor is a
+ * position in all logs of one node, never inside a transaction. A stream cursor is a position in
+ * the stream of a group or cluster. These are pure functions for any thread. */
 #ifndef MOON_NODE_CDC_CURSOR_H
 #define MOON_NODE_CDC_CURSOR_H
 
@@ -6,18 +8,20 @@
 #include "shard/base/limits.h"
 
 struct cdc_place {
-    uint64_t lsn;   /* of a frame */
-    uint32_t chain; /* the checksum before it */
-    uint32_t skip;  /* changes of that frame which were read */
-    /* The last frame that was read from; checksum 0: none. After a power loss or a restore other frames may lie at these LSNs. */
+    uint64_t lsn;   /* LSN of a frame. */
+    uint32_t chain; /* Checksum of the preceding frame. */
+    uint32_t skip;  /* Changes of that frame that were already read. */
+    /* The last frame read from, unless seen_crc is 0. It detects that a power loss or restore
+     * has put different frames at these LSNs. */
     uint64_t seen_lsn;
     uint32_t seen_crc;
 };
 struct cdc_cursor {
     uint32_t identity, generation, logs;
-    uint32_t checkpoint; /* that is still being read, before the logs; 0: none */
+    uint32_t checkpoint; /* The checkpoint that is being read as the initial snapshot, or 0. */
     struct cdc_place log[SHARDS_MAX];
-    /* The ends too: the manifest forgets a checkpoint when the next one is done. */
+    /* Positions in the checkpoint's logs. Their ends are stored too, because the manifest
+     * forgets a checkpoint once the next one commits. */
     uint32_t snapshot_logs;
     struct cdc_place snapshot[SHARDS_MAX];
     uint64_t snapshot_end[SHARDS_MAX];
@@ -26,15 +30,16 @@ struct cdc_cursor {
 void cdc_cursor_format(const struct cdc_cursor *c, struct buf *out);
 MUST_CHECK bool cdc_cursor_parse(struct bytes text, struct cdc_cursor *out);
 bool cdc_cursor_equal(const struct cdc_cursor *a, const struct cdc_cursor *b);
-/* Is a before b in any log? */
+/* Returns true if `a` is before `b` in any log. */
 bool cdc_cursor_lags(const struct cdc_cursor *a, const struct cdc_cursor *b);
-/* ---- a position in the stream of a group, or of a cluster: the same on every member */
+/* ---- A stream cursor has one tick per group, so it is valid on every member. */
 
 #define CDC_NAME_MAX 64u
 #define STREAM_GROUPS_MAX 256u
 struct stream_place {
     uint32_t group;
-    uint32_t node; /* not 0: its snapshot, which that member holds, is not read yet */
+    /* If not 0, the member that holds the group's snapshot, which is still to be read. */
+    uint32_t node;
     uint64_t tick;
 };
 struct stream_cursor {
@@ -42,18 +47,19 @@ struct stream_cursor {
     uint32_t count;
     struct stream_place places[STREAM_GROUPS_MAX];
 };
-/* It names its slot. `local` is how far the first of its snapshots is read: NULL, or generation 0, if that has not begun. */
+/* Formats a stream cursor, including the name of its CDC slot. `local` is the progress in the
+ * first unread snapshot; it is NULL or has generation 0 if that has not begun. */
 void stream_cursor_format(const char *name, const struct stream_cursor *c,
                           const struct cdc_cursor *local, struct buf *out);
 /* name_out may be NULL. */
 MUST_CHECK bool stream_cursor_parse(struct bytes text, char *name_out, struct stream_cursor *out,
                                     struct cdc_cursor *local_out);
 struct stream_place *stream_cursor_find(struct stream_cursor *c, uint32_t group);
-struct stream_place *stream_cursor_add(struct stream_cursor *c,
-                                       uint32_t group); /* or finds it; NULL: it is full */
-struct stream_place *
-stream_cursor_in_snapshot(struct stream_cursor *c); /* the first such place, or NULL */
-uint32_t
-stream_number(const void *id); /* of a group or a node, from the start of its id; never 0 */
+/* Returns the group's position, adding it if needed, or NULL if the cursor is full. */
+struct stream_place *stream_cursor_add(struct stream_cursor *c, uint32_t group);
+/* Returns the first position whose snapshot is unread, or NULL. */
+struct stream_place *stream_cursor_in_snapshot(struct stream_cursor *c);
+/* Returns a nonzero number for a group or node, made from the first bytes of its ID. */
+uint32_t stream_number(const void *id);
 
 #endif

@@ -1,3 +1,5 @@
+/* node/cdc/event.c: applies a consumer's filters to changes and writes them as JSON or RESP
+ * events (see event.h). Only the reader thread runs it. */
 #include "node/cdc/event.h"
 
 #include "engines/cdc/json.h"
@@ -5,9 +7,11 @@
 #include "shard/types/engine_value.h"
 #include "version.h"
 
-#define READABLE_BYTES_MAX (8u << 20) /* of an effect; its JSON is many times as long */
+/* A larger effect gets no readable "changes" field, whose JSON would be many times its size. */
+#define READABLE_BYTES_MAX (8u << 20)
 
-static uint16_t flushed[SLOT_COUNT / 2][2]; /* the ranges of an event; too much for the stack */
+/* The hash slot ranges of the current event. It is too large for the stack. */
+static uint16_t flushed[SLOT_COUNT / 2][2];
 
 struct event {
     const struct cdc_change *change;
@@ -15,7 +19,8 @@ struct event {
     uint64_t seq, total;
     struct bytes before;
     const uint8_t *words;
-    uint32_t ranges; /* of slots, if a change of databases is not about all */
+    /* Number of ranges in `flushed` if a CHANGE_DATABASES covers only some hash slots, else 0. */
+    uint32_t ranges;
     const struct cdc_view *view;
 };
 
@@ -40,7 +45,8 @@ static bool is_owned(const struct cdc_view *v, uint32_t slot)
     return v->owned == NULL || (v->owned[slot / 64] >> slot % 64 & 1);
 }
 
-/* Fills `flushed` with the hash slots that a change of databases is about, and returns the number of ranges. */
+/* Fills `flushed` with the hash slot ranges that a CHANGE_DATABASES affects, and returns their
+ * number. */
 static uint32_t find_ranges(const struct cdc_view *v, const struct cdc_change *c)
 {
     struct cdc_blocks b = blocks_of(v, c);
@@ -54,7 +60,8 @@ static uint32_t find_ranges(const struct cdc_view *v, const struct cdc_change *c
     return count;
 }
 
-/* Every group has the functions; in a cluster's stream the owner of hash slot 0 speaks for them. */
+/* Returns true if the change passes the view's filters. Every group has the same functions, so
+ * in a cluster's stream only the owner of hash slot 0 reports their changes. */
 static bool passes(const struct cdc_view *v, const struct cdc_change *c)
 {
     if (c->scope >= CHANGE_TICK || (c->is_move && v->hides_moves)) return false;
@@ -77,7 +84,7 @@ static const char *op_of(const struct event *e)
     return bytes_equal(e->before, BYTES_LIT("null")) ? "c" : "u";
 }
 
-/* The numbers of "source". */
+/* The numeric fields of an event's "source". */
 #define SOURCE_FIELDS(X, e)                                                                        \
     X("node", (e)->at->identity)                                                                   \
     X("generation", (e)->at->checkpoint != 0 ? (e)->at->checkpoint : (e)->at->generation)          \
@@ -88,7 +95,7 @@ static const char *op_of(const struct event *e)
     X("seq", (e)->seq)                                                                             \
     X("total", (e)->total)
 #define SOURCE_FIELDS_COUNT 8
-/* They follow in the stream of a group or a cluster. */
+/* The extra "source" fields in the stream of a group or cluster. */
 #define GROUP_FIELDS(X, e) X("group", (e)->view->group) X("tick", (e)->view->tick)
 
 /* ---- JSON */
@@ -101,7 +108,7 @@ static const struct engine_type *type_named(struct bytes name)
     return NULL;
 }
 
-/* What CDC.APPLY does, for consumers that are no Moon. */
+/* Adds a readable description of a CDC.APPLY effect, for consumers other than Moon. */
 static void json_changes(struct buf *out, const struct event *e)
 {
     const uint8_t *at = e->words;
@@ -143,7 +150,8 @@ static void reply_json(struct reply *r, const struct event *e)
 {
     struct buf *out = r->out;
     size_t start = out->len;
-    JSON_PUT(out, "$000\r\n"); /* most events have a length of three digits: they need not move */
+    /* Reserve three digits for the length, which fits most events and avoids moving the text. */
+    JSON_PUT(out, "$000\r\n");
     size_t text = out->len;
     JSON_PUT(out, "{\"op\":\"");
     buf_add(out, op_of(e), 1);
@@ -172,7 +180,7 @@ static void reply_json(struct reply *r, const struct event *e)
     memcpy(out->data + start + 1, digits, count);
 }
 
-/* ---- RESP: an array, without the names */
+/* ---- RESP: the same fields as an array, without names */
 
 static void reply_resp(struct reply *r, const struct event *e)
 {

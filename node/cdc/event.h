@@ -1,4 +1,5 @@
-/* node/cdc/event.h: changes as a client gets them. */
+/* node/cdc/event.h: filters changes and formats them as JSON or RESP events, on the reader
+ * thread. A cdc_view holds one consumer's filters and format. */
 #ifndef MOON_NODE_CDC_EVENT_H
 #define MOON_NODE_CDC_EVENT_H
 
@@ -8,10 +9,11 @@
 #define CDC_PREFIX_MAX 1024u
 
 struct cdc_view {
-    int64_t shard, db; /* -1: all */
+    int64_t shard, db; /* -1 means all. */
     bool as_resp;
     uint8_t proto;
-    /* For the stream of a group or a cluster. `owned` is NULL, or has a bit for each hash slot that the group speaks for. */
+    /* The fields below are for the stream of a group or cluster. `owned` is NULL, or a bitmap of
+     * the hash slots for which this group reports. */
     const uint64_t *owned;
     bool only_owned_keys, hides_moves;
     uint32_t group;
@@ -20,9 +22,11 @@ struct cdc_view {
     uint8_t prefix[CDC_PREFIX_MAX];
 };
 
-/* True if a key that the view leaves out was renamed to one that it shows, and the WAL has only the names. */
+/* Returns true if a key outside the view was renamed into it, and the WAL has only the two
+ * names, not the value. */
 bool cdc_view_lacks_value(const struct cdc_view *view, const struct buf *changes);
-/* Appends a reply for each change of this transaction that the view lets pass, and returns their number. */
+/* Appends an event for each change of this transaction that passes the view's filters. Returns
+ * the number of events. */
 uint64_t cdc_add_events(struct buf *out, const struct cdc_view *view, const struct cdc_cursor *at,
                         struct buf *changes);
 

@@ -1,6 +1,10 @@
-/* Each log is read in its own order. Of the groups at the heads of the logs the oldest goes first; a transaction over several
- * logs waits until all its parts are at the heads. Two transactions on different keys may stand in opposite orders in two logs:
- * then they are given out as one, with all that lies between their parts. */
+/* node/cdc/feed.c: merges the node's logs into one sequence of transactions, on the reader
+ * thread.
+ *
+ * Each log is read in its own order. Among the record groups at the heads of the logs, the
+ * oldest goes first; a cross-shard transaction waits until all its parts are at the heads. Two
+ * transactions on different keys may appear in opposite orders in two logs. They are then
+ * returned as one, together with everything between their parts. */
 #include "node/cdc/feed.h"
 
 #include "shard/base/log.h"
@@ -13,18 +17,19 @@
     for (uint64_t rest_ = (bits), l; rest_ != 0 && (l = (uint64_t)__builtin_ctzll(rest_), true);   \
          rest_ &= rest_ - 1)
 
-struct source { /* one log */
+struct source { /* The read state of one log. */
     struct log_follower *follower;
     struct log_decoder *decoder;
     uint64_t end;
     struct cdc_place place;
-    struct cdc_changes changes;      /* of the frame at `place` */
-    struct journal_frame_head frame; /* the last one that was decoded */
+    struct cdc_changes changes;      /* The changes of the frame at `place`. */
+    struct journal_frame_head frame; /* Header of the frame decoded last. */
     bool loaded;
-    size_t at, group_end; /* in them: the group at the head; equal: there is none */
+    /* The range in `changes` of the record group at the head. It is empty if there is none. */
+    size_t at, group_end;
     uint64_t txid, parts;
 };
-struct begun { /* a transaction of which some parts were taken */
+struct begun { /* A transaction of which only some parts were taken. */
     uint64_t txid, missing;
 };
 struct cdc_feed {
@@ -64,7 +69,9 @@ static void enter(struct cdc_cursor *c, const struct log_generation *g)
     memset(c->log, 0, sizeof c->log);
 }
 
-/* A restart forgets a generation in which nothing was logged since its start, or since the checkpoint. */
+/* Returns true if the cursor's generation was empty, so that the cursor may move on to `next`. A
+ * restart drops a generation in which nothing was logged since its start or since the
+ * checkpoint. */
 static bool was_empty(const struct cdc_log *log, const struct cdc_cursor *c,
                       const struct log_generation *next)
 {
@@ -112,7 +119,8 @@ static void close_sources(struct cdc_feed *f)
     f->count = 0;
 }
 
-/* RC_NOTFOUND: the frame that the consumer saw last was lost, and something else was logged in its place. */
+/* Verifies the frame that the consumer read last. Returns RC_NOTFOUND if it was lost and
+ * something else was logged in its place. */
 static enum rc check_seen(const struct cdc_log *log, struct log_pos at, const struct cdc_place *p)
 {
     struct journal_frame_head head;
@@ -122,7 +130,9 @@ static enum rc check_seen(const struct cdc_log *log, struct log_pos at, const st
     enum rc rc = log_follower_peek(follower, at.lsn + FRAME_HEAD_BYTES, &head);
     log_follower_close(follower);
     if (rc == RC_NOTFOUND)
-        return RC_OK; /* a checkpoint removed its file; the next frame's chain still tells */
+        /* A checkpoint deleted the file. The next frame's checksum chain still detects a
+         * mismatch. */
+        return RC_OK;
     return rc == RC_CORRUPT || (rc == RC_OK && head.crc != p->seen_crc) ? RC_NOTFOUND : rc;
 }
 
@@ -208,7 +218,8 @@ static enum rc decode_frame(struct source *s, uint64_t until)
     return rc == RC_AGAIN ? RC_OK : rc;
 }
 
-/* One frame; more if a group, or an effect behind its before-image, lies in the next. */
+/* Loads one frame, or more if a record group, or the effect after a before-image, continues in
+ * the next. */
 static enum rc load(struct source *s, uint64_t until)
 {
     uint64_t lsn;
@@ -242,7 +253,8 @@ static void leave_frame_if_read(struct source *s)
     *c = (struct cdc_changes){.all = c->all, .image = c->image, .lsn = next.lsn};
 }
 
-/* RC_OK: a group is at its head. RC_CLOSED: it has ended. */
+/* Finds the record group at the head of log `l`. Returns RC_OK if there is one, RC_AGAIN if not
+ * yet, and RC_CLOSED if the log has ended. */
 static enum rc peek(struct cdc_feed *f, uint32_t l)
 {
     struct source *s = &f->sources[l];
@@ -257,7 +269,7 @@ static enum rc peek(struct cdc_feed *f, uint32_t l)
     s->parts = BIT(l);
     do {
         const struct cdc_change *c = cdc_change_at(&s->changes.all, s->group_end);
-        if (c->txid != 0) { /* of several the last one counts */
+        if (c->txid != 0) { /* If the group has several txids, the last one counts. */
             s->txid = c->txid;
             s->parts = c->parts;
         }
@@ -280,7 +292,7 @@ static void step(struct source *s)
 
 /* ---- taking the parts of a transaction */
 
-/* True: it stopped at a change of whole databases. */
+/* Takes the changes of the head group. Returns true if it stopped at a CHANGE_DATABASES. */
 static bool take_keys(struct cdc_feed *f, struct source *s)
 {
     for (; s->at < s->group_end && head(s)->scope != CHANGE_DATABASES; step(s)) {
@@ -290,7 +302,8 @@ static bool take_keys(struct cdc_feed *f, struct source *s)
     return s->at < s->group_end;
 }
 
-/* Each log has a FLUSHALL for its own slots: they become one. */
+/* Merges the logs' copies of a change such as FLUSHALL, each of which covers its own hash slots,
+ * into one. */
 static void take_databases(struct cdc_feed *f, uint64_t logs)
 {
     struct cdc_change *all = head(&f->sources[__builtin_ctzll(logs)]);
@@ -335,7 +348,7 @@ static void note_missing(struct cdc_feed *f, uint64_t txid, uint64_t missing)
     if (missing != 0) buf_add(&f->begun, &(struct begun){txid, missing}, sizeof *b);
 }
 
-/* ---- whose turn it is */
+/* ---- choosing the next transaction */
 
 static bool changes_databases(const struct source *s)
 {
@@ -344,8 +357,8 @@ static bool changes_databases(const struct source *s)
     return false;
 }
 
-/* Takes the transaction at the head of log l, or the one that it waits for. `heads`: logs that have a group at their head.
- * False: a part is not there yet. */
+/* Takes the transaction at the head of log `l`, or the one that it waits for. `heads` is a bit
+ * mask of the logs that have a group at their head. Returns false if a part has not arrived yet. */
 static bool take_from(struct cdc_feed *f, uint32_t l, uint64_t heads)
 {
     for (uint32_t hops = 0; heads & BIT(l); hops++) {
@@ -356,7 +369,8 @@ static bool take_from(struct cdc_feed *f, uint32_t l, uint64_t heads)
             if (f->sources[other].txid == s->txid) here |= BIT(other);
         }
         uint64_t missing = parts & ~here;
-        /* After so many hops this is a cycle. It is broken where no FLUSHALL would be torn. */
+        /* After this many hops the waits form a cycle. Break it, preferably where no FLUSHALL is
+         * split. */
         if (missing == 0 || (hops >= f->count && !changes_databases(s)) || hops >= 2 * f->count) {
             note_missing(f, s->txid, missing);
             take_groups(f, here);
@@ -392,7 +406,7 @@ static enum rc advance(struct cdc_feed *f)
     }
     if (take_next(f, heads)) return RC_OK;
     if (f->sources[0].end == UINT64_MAX) return RC_AGAIN;
-    /* Recovery ends a generation where all transactions are whole. */
+    /* Recovery ends a generation at a cut, so a leftover part means corruption. */
     return heads == 0 && f->begun.len == 0 ? next_generation(f) : RC_CORRUPT;
 }
 

@@ -1,8 +1,11 @@
-/* No index says where a tick lies in this node's log. A hidden slot, the base, stands just before the oldest tick that is needed, and
- * follows the consumers by reading. Scans begin there and stay open, so a consumer that goes on costs one reading of the log.
+/* node/cdc/intervals.c: finds the changes between two ticks, on the reader thread. There is no
+ * index of ticks. Instead a hidden CDC slot, the base, stays just before the oldest tick that is
+ * needed, and advances by reading the WAL. Scans start at the base and stay open, so a consumer
+ * that keeps going reads the WAL only once.
  *
- * A member's log is no true record while it copies slots from its primary, nor where it has ticks that did not survive a failover.
- * Such intervals are refused; another member has them. */
+ * A member's WAL is not a faithful history while it copies hash slots from its primary, nor
+ * where it has ticks that a failover discarded. Such intervals are refused, and the coordinator
+ * asks another member. */
 #include "node/cdc/intervals.h"
 
 #include "node/cdc/slots.h"
@@ -14,10 +17,10 @@
 #define KEEP_BYTES (4u << 20)
 
 struct scan {
-    struct cdc_feed *feed; /* NULL: not in use */
-    uint64_t from;         /* the last tick that it has passed; 0: none yet */
-    bool has_end;          /* `interval` is read up to its tick */
-    bool is_whole;         /* none of its changes was passed over */
+    struct cdc_feed *feed; /* NULL if the scan is not in use. */
+    uint64_t from;         /* The last tick that the scan has passed, or 0. */
+    bool has_end;          /* `interval` has been read up to its closing tick. */
+    bool is_whole;         /* `interval` has all its changes; none was skipped. */
     bool is_copy;
     uint64_t used_ms;
     struct interval interval;
@@ -40,7 +43,7 @@ void intervals_close(uint64_t idle_since_ms)
 
 static enum rc open_at_base(const struct cdc_log *log, struct scan *s)
 {
-    static struct cdc_cursor at; /* too much for the stack */
+    static struct cdc_cursor at; /* Static, because it is too large for the stack. */
     close_scan(s);
     *s = (struct scan){.interval.transactions.tag = MEM_JOURNAL};
     return cdc_slot_cursor(CDC_BASE_SLOT, &at) == NULL ? cdc_feed_open(log, &at, &s->feed)
@@ -71,7 +74,7 @@ bool intervals_tick_of(const struct buf *changes, struct cdc_tick *out, uint64_t
     return false;
 }
 
-/* Reads on to the next tick. RC_CLOSED: the slice is used up. */
+/* Reads on to the next tick. Returns RC_CLOSED if the budget runs out first. */
 static enum rc read_interval(struct scan *s, bool keeps, uint32_t *budget)
 {
     struct interval *v = &s->interval;
@@ -99,7 +102,8 @@ static bool has_survived(const struct cdc_tick *t)
     return survived;
 }
 
-/* Behind a tick that did not survive, the scan stands at none. */
+/* Starts the next interval. A tick that did not survive a failover is not a position, and makes
+ * the interval after it unusable. */
 static void pass_tick(struct scan *s, bool survived)
 {
     if (survived) s->from = s->interval.end.time;

@@ -1,3 +1,5 @@
+/* node/cdc/member.c: one member's side of a group's change stream (see member.h), on the reader
+ * thread. It manages the group's CDC slots, and reads snapshots and intervals for a coordinator. */
 #include "node/cdc/member.h"
 
 #include <stdio.h>
@@ -8,7 +10,7 @@
 #include "shard/base/log.h"
 #include "shard/journal/follow.h"
 
-#define PATIENCE_MS 3000u /* for a tick, and for the search of a position */
+#define PATIENCE_MS 3000u /* Time limit for waiting for a tick, and for searching for a position. */
 #define SLICE_TRANSACTIONS 16384u
 #define BATCH_BYTES (4u << 20)
 #define ERR_NOT_NOW "TRYAGAIN a group has no primary that serves, or its replicas are behind"
@@ -18,7 +20,8 @@
 
 static uint64_t held_bytes;
 
-/* The hidden slot of this node that keeps the snapshot of a slot of the group. */
+/* The name of this node's hidden CDC slot that holds the snapshot for one of the group's CDC
+ * slots. */
 struct hidden_name {
     char text[CDC_NAME_MAX + 2];
 };
@@ -47,7 +50,7 @@ static enum progress wait_or_fail(struct cdc_job *job, uint64_t now_ms)
                                                                      : end_with(job, ERR_NOT_NOW);
 }
 
-/* ---- slots. These run under the lock of the group. */
+/* ---- The group's CDC slots. These functions run under cdc_group_lock(). */
 
 static const char *add_slot(struct cdc_job *job, struct group_slot **out)
 {
@@ -88,8 +91,9 @@ static const char *advance(struct cdc_job *job, struct group_slot *s)
     if (to == NULL || to->node != 0 || s->born == 0) return NULL;
     if (to->tick > cdc_group.last.time) return ERR_CURSOR_TOO_OLD;
     if (to->tick < s->acked || (to->tick == s->acked && s->snapshot_node == 0))
-        return NULL; /* It is late or repeated. */
-    /* Saving makes a tick, which would be acknowledged in turn, for ever. */
+        return NULL; /* The acknowledgement is late or repeated. */
+    /* Save only if real progress was acknowledged. Saving writes a tick, whose acknowledgement
+     * would otherwise cause another save, forever. */
     if (s->snapshot_node != 0 || ticker_lag_ms(s->acked) > 0) (void)ticker_note_change(false);
     s->acked = to->tick;
     s->snapshot_node = 0;
@@ -125,7 +129,7 @@ static const char *change_slot(struct cdc_job *job)
     return NULL;
 }
 
-/* ---- the steps of a request about a slot */
+/* ---- requests about a CDC slot */
 
 static bool is_in_snapshot(const char *hidden)
 {
@@ -147,7 +151,8 @@ static const char *hold_snapshot(const struct cdc_log *log, struct cdc_request *
     return error;
 }
 
-/* The node that holds the snapshot need not be the primary. */
+/* Handles an ADVANCE within this group's snapshot, and returns true if it was one. The node that
+ * holds the snapshot need not be the primary. */
 static bool advances_snapshot(const struct cdc_log *log, struct cdc_job *job)
 {
     struct cdc_request *rq = &job->rq;
@@ -185,14 +190,16 @@ static bool is_full(const struct cdc_job *job)
     return job->events >= (uint64_t)job->rq.limit || job->out.len >= BATCH_BYTES;
 }
 
-/* A long search is broken off, so that the coordinator does not take this node for dead. */
+/* Decides whether the job continues. A long search returns early with `has_more`, so that the
+ * coordinator does not consider this node dead. */
 static enum progress go_on(struct cdc_job *job, uint64_t now_ms)
 {
     job->has_more = now_ms >= job->until_ms || job->hurried || node.stopping;
     return job->events > 0 || job->has_more ? JOB_DONE : JOB_GOES_ON;
 }
 
-/* The snapshot of a cluster shows the hash slots that the group had at its end, so a key comes from one group only. */
+/* Reads the group's initial snapshot. In a cluster's stream it shows only the hash slots that
+ * the group owned at the snapshot's end, so each key comes from exactly one group. */
 static enum progress read_snapshot(struct cdc_job *job, const struct group_slot *slot,
                                    uint64_t now_ms)
 {
@@ -227,8 +234,9 @@ static enum progress read_snapshot(struct cdc_job *job, const struct group_slot 
 static void add_interval(const struct cdc_log *log, struct cdc_job *job, const struct interval *v)
 {
     static struct buf copy = {
-        .tag =
-            MEM_JOURNAL}; /* The filters write into it, and other consumers read the interval too. */
+        /* Filtering modifies the changes, so it works on a copy: other consumers share the
+         * interval. */
+        .tag = MEM_JOURNAL};
     static struct cdc_cursor at;
     struct cdc_view view = job->rq.view;
     view.owned = job->rq.stream.of_cluster ? v->owned : NULL;
@@ -253,7 +261,8 @@ static bool must_wait(struct stream_cursor *c, const struct cdc_tick *t)
            (source == NULL || source->node != 0 || source->tick < t->after_time);
 }
 
-/* Reads the intervals that end at or before `limit`. `whole`: there is no confirmed write behind that. */
+/* Reads the intervals that end at or before tick `limit`. `whole` means that `limit` covers
+ * every write that this request must see. */
 static enum progress read_intervals(const struct cdc_log *log, struct cdc_job *job, uint64_t limit,
                                     bool whole, uint64_t now_ms)
 {
@@ -277,10 +286,11 @@ static enum progress read_intervals(const struct cdc_log *log, struct cdc_job *j
     return job->events > 0 || (rc == RC_OK && whole) ? JOB_DONE : wait_or_fail(job, now_ms);
 }
 
-/* A replica is asked only for what its primary's log lacks, up to a tick that the primary has confirmed. */
+/* Serves a READ. A replica is asked only for its snapshot, or for intervals that its primary's
+ * WAL lacks, up to a tick that the primary has confirmed. */
 static enum progress run_read(const struct cdc_log *log, struct cdc_job *job, uint64_t now_ms)
 {
-    static struct group_slot slot; /* too much for the stack */
+    static struct group_slot slot; /* Static, because it is too large for the stack. */
     struct cdc_request *rq = &job->rq;
     cdc_group_lock();
     const struct group_slot *found = cdc_group_find(rq->slot);
@@ -318,7 +328,7 @@ enum progress cdc_member_run(const struct cdc_log *log, struct cdc_job *job, uin
     return job->rq.verb == CDC_READ ? run_read(log, job, now_ms) : run_about_slot(log, job, now_ms);
 }
 
-/* ---- upkeep, and the list */
+/* ---- periodic upkeep, and CDC.SLOT LIST */
 
 static void break_oldest(void)
 {

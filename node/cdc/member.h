@@ -1,5 +1,6 @@
-/* node/cdc/member.h: CDC.PART, by which the coordinator of a stream (coordinator.c) asks one member about its group. It runs on the
- * reader's thread. Each request has a cursor of the stream, and gets it back with this group's position renewed. */
+/* node/cdc/member.h: serves CDC.PART, with which a stream's coordinator (coordinator.c) queries
+ * one member about its group. It runs on the reader thread. Each request carries the stream
+ * cursor, and the reply returns it with this group's position updated. */
 #ifndef MOON_NODE_CDC_MEMBER_H
 #define MOON_NODE_CDC_MEMBER_H
 
@@ -7,15 +8,20 @@
 
 /* Errors that only the coordinator sees. */
 #define PART_NO_SLOT "NOSLOT"
-#define PART_HOLE "HOLE"   /* This member's log lacks it. The newest confirmed tick follows. */
-#define PART_WAITS "WAITS" /* for the group whose number follows */
+/* This member's WAL lacks the interval. The newest confirmed tick follows the word. */
+#define PART_HOLE "HOLE"
+/* Another group's changes must be read first. Its number follows the word. */
+#define PART_WAITS "WAITS"
 
 enum progress cdc_member_run(const struct cdc_log *log, struct cdc_job *job, uint64_t now_ms);
-/* Moves holds, breaks slots that lag too far, renews the figures of INFO. Returns whether there is more to do at once. */
+/* Advances the WAL holds, marks CDC slots that lag too far as broken, and updates the INFO
+ * figures. Returns true if it should be called again at once. */
 bool cdc_member_upkeep(const struct cdc_log *log);
-/* Appends the slots of the group to the reply of CDC.SLOT LIST, and returns how many. */
+/* Appends the group's CDC slots to the reply of CDC.SLOT LIST, and returns their number. */
 uint32_t cdc_member_list(const struct cdc_request *rq, struct reply *r);
-/* A slot of the group that is advanced by a cursor of this node becomes a slot of this node. False: there is no such slot. */
+/* Drops a CDC slot of the group so that it can become a slot of this node, which happens when it
+ * is advanced with a node cursor. Returns false if there is no such slot or it cannot be
+ * converted. */
 bool cdc_member_give_up(const char *name);
 
 #endif

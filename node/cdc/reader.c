@@ -1,5 +1,6 @@
-/* Shards never wake this thread: while a job waits for changes it looks at the ends of the logs, soon after the last change and
- * then less often. So a write pays nothing for it, and events come in batches. */
+/* node/cdc/reader.c: the reader thread and its jobs. Writes never wake this thread. While a job
+ * waits for changes, the thread polls the ends of the logs: often after a recent change, then
+ * less often. Writes therefore pay nothing for it, and events come in batches. */
 #include "node/cdc/reader.h"
 
 #include <sched.h>
@@ -19,7 +20,8 @@
 #define POLL_MIN_MS 1u
 #define POLL_MAX_MS 10u
 #define UPKEEP_MS 1000u
-#define SLICE_TRANSACTIONS 16384u /* of one job, before the others have their turn */
+/* Transactions that one job may read before the other jobs run. */
+#define SLICE_TRANSACTIONS 16384u
 #define BATCH_BYTES (4u << 20)
 #define IDLE_FEEDS 32u
 #define IDLE_FEED_MS 5000u
@@ -33,25 +35,28 @@ static struct {
     bool started;
     struct cdc_job *submitted;
     struct journal_set *_Atomic set;
-    /* With several shards the cut says what is visible; a single one tells by this listener. */
+    /* With several shards, the cut limits what is visible. A single shard reports its safe LSN
+     * through this listener instead. */
     struct log_listener listener;
     _Atomic uint64_t safe_lsn;
 } shared = {.lock = PTHREAD_MUTEX_INITIALIZER, .woken = PTHREAD_COND_INITIALIZER};
 
 static struct {
-    pthread_mutex_t lock; /* held during a turn */
+    pthread_mutex_t lock; /* Held while the thread runs a round of jobs. */
     struct cdc_log log;
     struct cdc_job *jobs;
     struct idle_feed {
         struct cdc_feed *feed;
         uint64_t since_ms;
     } idle[IDLE_FEEDS];
-    struct cdc_cursor last_end; /* where a job last caught up; generation 0: none has */
+    /* Where a job last reached the end of the WAL. Generation 0 means that none has. */
+    struct cdc_cursor last_end;
     uint64_t now_ms, upkeep_ms, active_ms;
-    bool moves_base; /* cdc_member_upkeep() has more to do */
+    bool moves_base; /* cdc_member_upkeep() has more to do. */
 } reader = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
-/* ---- feeds stay open between jobs: the next one mostly comes with the cursor that the last one got */
+/* ---- Feeds stay open between jobs, because the next job usually starts at the cursor where the
+ * last one ended. */
 
 static void close_feed(struct cdc_feed **feed)
 {
@@ -103,7 +108,8 @@ enum progress cdc_reader_fail(struct cdc_job *job, enum rc rc)
                          "run BGREWRITEAOF and read from cursor 0");
 }
 
-/* RC_OK: there is more. */
+/* Reads one slice of transactions, and makes events of them if `keeps`. Returns RC_OK if there
+ * may be more, or RC_AGAIN at the end of the WAL. */
 static enum rc read_slice(struct cdc_job *job, bool keeps)
 {
     enum rc rc = RC_OK;
@@ -126,7 +132,7 @@ static enum progress run_at_cursor(struct cdc_job *job)
 {
     struct cdc_request *rq = &job->rq;
     enum rc rc = job->feed != NULL ? RC_OK : cdc_reader_feed(&rq->cursor, &job->feed);
-    /* Only reading finds an end that cuts no transaction. */
+    /* To start at $, read to the end: only reading finds an end that splits no transaction. */
     bool seeks = rq->start == CDC_FROM_END, hurried = job->hurried || node.stopping;
     if (rc == RC_OK && (seeks || rq->verb == CDC_READ)) rc = read_slice(job, !seeks);
     if (rc != RC_OK && rc != RC_AGAIN) return cdc_reader_fail(job, rc);
@@ -226,7 +232,7 @@ static void upkeep(void)
         if (reader.now_ms - i->since_ms > IDLE_FEED_MS) close_feed(&i->feed);
 }
 
-/* Returns how long it may sleep. */
+/* Runs one slice of every job. Returns how many milliseconds the thread may sleep. */
 static uint64_t turn(struct cdc_job *fresh)
 {
     reader.now_ms = mono_ms();
@@ -266,7 +272,8 @@ static struct cdc_job *wait_for_jobs(uint64_t ms)
 
 static void *read_for_ever(void *unused)
 {
-    cpu_set_t cpus; /* those of the process, not the one of the shard that started it */
+    /* Use all CPUs of the process, not just that of the shard that started this thread. */
+    cpu_set_t cpus;
     if (sched_getaffinity(getpid(), sizeof cpus, &cpus) == 0)
         (void)sched_setaffinity(0, sizeof cpus, &cpus);
     log_set_thread("cdc");
@@ -280,7 +287,7 @@ static void *read_for_ever(void *unused)
     return unused;
 }
 
-/* ---- other threads */
+/* ---- called by other threads */
 
 static void note_safe_lsn(void *ctx)
 {

@@ -1,4 +1,5 @@
-/* Settings of change capture. */
+/* node/cdc/settings.c: the table of change capture settings. The configuration code reads it at
+ * startup and for CONFIG GET and SET. */
 #include "node/cdc/cdc.h"
 #include "node/config/rows.h"
 

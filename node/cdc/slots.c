@@ -1,4 +1,6 @@
-/* The log is held from where the file says, not from where a slot has advanced to since: a restart goes back to the file. */
+/* node/cdc/slots.c: this node's CDC slots and the file log/SLOTS, on the reader thread. The WAL
+ * is held from the positions last saved, not from those advanced in memory, because a restart
+ * returns to the saved ones. */
 #include "node/cdc/slots.h"
 
 #include <stdio.h>
@@ -18,7 +20,7 @@ static struct slot {
     bool broken;
     uint64_t lag_bytes;
     struct cdc_cursor cursor;
-} slots[2 * SLOTS_MAX + 1]; /* with the hidden ones */
+} slots[2 * SLOTS_MAX + 1]; /* Includes the hidden slots. */
 static uint32_t count;
 static bool unsaved;
 
@@ -34,7 +36,8 @@ static bool is_hidden(const char *name)
     return name[0] == CDC_BASE_SLOT[0];
 }
 
-/* The primary decides when the base has to move, by breaking a slot of the group. */
+/* Returns true if the slot exceeds cdc-max-lag. The base slot is exempt: the primary makes it
+ * advance by marking one of the group's slots as broken. */
 static bool lags_too_far(const struct slot *s)
 {
     return s->lag_bytes > cdc_max_lag_bytes && strcmp(s->name, CDC_BASE_SLOT) != 0;
@@ -88,8 +91,9 @@ static bool save(const struct cdc_log *log)
     }
     unsaved = journal_slots_write(log->set, log->io, &text, &why) != RC_OK;
     if (unsaved) log_warning("cdc", "%.*s", (int)why.len, (const char *)why.data);
-    hold_log(
-        log); /* also after a failure: a full disk needs the room more than a restart needs the old place */
+    /* Move the holds even if saving failed. On a full disk, freeing space matters more than
+     * keeping the old position for a restart. */
+    hold_log(log);
     buf_free(&text);
     buf_free(&why);
     return !unsaved;
@@ -152,7 +156,7 @@ const char *cdc_slot_advance(const struct cdc_log *log, const char *name,
     struct slot *s = find(name);
     if (s == NULL || s->broken) return refusal(s);
     if (!cdc_lag(log, to, &s->lag_bytes)) return ERR_CURSOR_TOO_OLD;
-    if (cdc_cursor_lags(to, &s->cursor)) return NULL; /* a late or repeated acknowledgement */
+    if (cdc_cursor_lags(to, &s->cursor)) return NULL; /* The acknowledgement is late or repeated. */
     s->cursor = *to;
     unsaved = true;
     return NULL;
@@ -174,7 +178,7 @@ void cdc_slots_drop_hidden(const struct cdc_log *log, bool (*is_needed)(const ch
             (void)cdc_slot_drop(log, slots[i].name);
 }
 
-/* ---- for people */
+/* ---- CDC.SLOT LIST and INFO */
 
 void cdc_slot_reply(struct reply *r, const struct slot_facts *f)
 {

@@ -1,11 +1,14 @@
-/* node/cdc/slots.h: named cursors that hold the log. On the reader's thread. What returns text returns NULL or the error. */
+/* node/cdc/slots.h: this node's CDC slots. A CDC slot is a named, persistent cursor that keeps
+ * the WAL after it from being deleted; it is unrelated to hash slots. These functions run on the
+ * reader thread. Those that return text return NULL or an error reply. */
 #ifndef MOON_NODE_CDC_SLOTS_H
 #define MOON_NODE_CDC_SLOTS_H
 
 #include "node/cdc/feed.h"
 #include "shard/resp/reply.h"
 
-/* Slots whose names begin so are hidden: they hold the log for the slots of the group (member.c). */
+/* CDC slots whose names begin with this byte are hidden. They hold the WAL on behalf of the
+ * group's CDC slots (member.c). */
 #define CDC_BASE_SLOT "\x01"
 #define ERR_NO_SLOT "ERR no such slot: CDC.SLOT LIST names them, CDC.SLOT CREATE makes one"
 #define ERR_BUSY_SLOT "BUSYSLOT a slot of that name exists: read from it by @name, or drop it first"
@@ -16,7 +19,8 @@
 extern _Atomic uint64_t cdc_max_lag_bytes;
 
 MUST_CHECK bool cdc_slots_load(const struct cdc_log *log);
-/* Breaks those that lag too far, and saves what has changed. False: that failed, and is tried again by the next call. */
+/* Marks CDC slots that lag too far as broken, and saves any changes. Returns false if saving
+ * failed; the next call tries again. */
 bool cdc_slots_upkeep(const struct cdc_log *log);
 const char *cdc_slot_cursor(const char *name, struct cdc_cursor *out);
 const char *cdc_slot_create(const struct cdc_log *log, const char *name,
@@ -31,12 +35,13 @@ struct slot_facts {
     const char *name, *scope;
     bool broken, in_snapshot;
     uint64_t lag_bytes;
-    int64_t lag_ms; /* -1: not known */
+    int64_t lag_ms; /* -1 if unknown. */
     struct bytes cursor;
 };
 void cdc_slot_reply(struct reply *r, const struct slot_facts *f);
-uint32_t cdc_slots_reply(const struct cdc_log *log, struct reply *r); /* returns how many */
-/* For INFO: these figures of the group's slots, together with those of the node's. */
+/* Appends the visible CDC slots to a reply, and returns their number. */
+uint32_t cdc_slots_reply(const struct cdc_log *log, struct reply *r);
+/* Publishes the INFO figures: those given for the group's CDC slots, combined with this node's. */
 void cdc_slots_publish(uint32_t slots_count, uint32_t broken, uint64_t lag_bytes, uint64_t lag_ms);
 
 #endif

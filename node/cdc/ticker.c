@@ -1,5 +1,6 @@
-/* A tick is made with all shards paused and no transaction under way, so every change lies wholly before or behind it. A tap on each
- * shard tells whether anything was written: an idle group makes none. */
+/* node/cdc/ticker.c: writes and confirms ticks, on worker 0 (see ticker.h). A tick is written
+ * with all shards paused and no transaction in flight, so every change is entirely before or
+ * after it. A tap on each shard notes writes, so that an idle group writes no ticks. */
 #include "node/cdc/ticker.h"
 
 #include "engines/engines.h"
@@ -19,17 +20,17 @@ static struct watcher {
 } watchers[SHARDS_MAX];
 
 static struct {
-    /* Under the lock of the group. Tickets count the ticks of this process. */
-    uint64_t term; /* 0: this node does not lead */
+    /* cdc_group_lock() guards these fields. Tickets count the ticks written by this process. */
+    uint64_t term; /* A random ID of this tenure as primary, or 0 before its first tick. */
     uint64_t made, confirmed, lost, confirmed_time;
-    uint64_t
-        confirmed_oldest; /* the oldest tick that the slots needed, as the last confirmed tick has them */
-    uint64_t written_time;       /* of the last tick that had writes before it */
-    uint64_t calm_from, calm_to; /* the last long time between two such ticks */
+    /* The oldest tick that the CDC slots needed as of the last confirmed tick. */
+    uint64_t confirmed_oldest;
+    uint64_t written_time;       /* Time of the last tick that had writes before it. */
+    uint64_t calm_from, calm_to; /* The last long idle period between two ticks with writes. */
     bool changed, urgent;
     uint32_t after_group;
     uint64_t after_time;
-    /* Worker 0's. */
+    /* Worker 0 uses these fields. */
     struct timer timer;
     bool asked, tapped;
     uint64_t office, made_ms, saved_ms;
@@ -142,7 +143,7 @@ static void begin_slot(const struct worker *w, struct group_slot *s, uint64_t ti
                                << slot % 64;
 }
 
-/* Under the lock. */
+/* Advances the group's state to a new tick and returns it. The caller holds cdc_group_lock(). */
 static struct cdc_tick next_tick(const struct worker *w, struct buf *state)
 {
     uint64_t now_us = (uint64_t)clock_wall_us(&clock_real), last = cdc_group.last.time;
@@ -223,9 +224,10 @@ static void when_alone(struct worker *w, bool alone)
         reactor_wake(&node.workers[i]->shard.reactor);
 }
 
-/* ---- when */
+/* ---- scheduling */
 
-/* Under the lock. What was asked of a primary that has lost its role fails. */
+/* Resets the ticker when this node's role changes. Pending tickets of a deposed primary become
+ * TICKET_LOST. The caller holds cdc_group_lock(). */
 static void follow_office(void)
 {
     uint64_t office = flow_office();

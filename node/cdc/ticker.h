@@ -1,26 +1,38 @@
-/* node/cdc/ticker.h: the primary of a group makes the ticks of its change stream (engines/cdc/group.h), on worker 0, while the group
- * has slots. A tick is confirmed when every replica that could be promoted has it; only then do consumers get what lies before it. */
+/* node/cdc/ticker.h: writes the ticks of a group's change stream (engines/cdc/group.h). A tick
+ * is a marker logged on all shards at once, and names the same position on every member. Worker
+ * 0 of the primary writes them while the group has CDC slots.
+ *
+ * A tick is confirmed once every replica that could be promoted has it. Only then do consumers
+ * get the changes before it. */
 #ifndef MOON_NODE_CDC_TICKER_H
 #define MOON_NODE_CDC_TICKER_H
 
 #include "engines/cdc/group.h"
 #include "node/worker.h"
 
-void ticker_pass(struct worker *w); /* at the end of each pass of worker 0, in cluster mode */
+/* Worker 0 calls this at the end of each event-loop iteration, in cluster mode. */
+void ticker_pass(struct worker *w);
 bool ticker_has_news(const struct worker *w);
 
-/* ---- any thread, under the lock of the group. A ticket stands for a tick that is made or will be. */
+/* ---- Any thread may call these under cdc_group_lock(). A ticket identifies a past or future
+ * tick. */
 bool ticker_leads(void);
-/* The slots have changed. Unless it is urgent, that is logged within a second. */
+/* Notes that the CDC slots have changed, and returns the ticket of the tick that will log it.
+ * Unless `urgent`, that may take up to a second. */
 uint64_t ticker_note_change(bool urgent);
-uint64_t ticker_note_arrival(uint32_t group, uint64_t time); /* the `after` of the next tick */
-uint64_t ticker_ticket_for_writes(void);                     /* It covers all writes so far. */
-enum ticket { TICKET_WAITS, TICKET_CONFIRMED, TICKET_LOST /* with the primary's role */ };
+/* Makes the next tick depend on tick `time` of another group, and returns its ticket. */
+uint64_t ticker_note_arrival(uint32_t group, uint64_t time);
+/* Returns the ticket of a tick that covers all writes so far. */
+uint64_t ticker_ticket_for_writes(void);
+/* TICKET_LOST means that this node stopped being the primary. */
+enum ticket { TICKET_WAITS, TICKET_CONFIRMED, TICKET_LOST };
 enum ticket ticker_look(uint64_t ticket);
-/* Acknowledgements that a crash could take back do not count. UINT64_MAX: none is needed. */
+/* Returns the oldest tick that a CDC slot needs, or UINT64_MAX. Acknowledgements that a crash
+ * could undo are ignored. */
 uint64_t ticker_oldest_needed(void);
-/* About the age of the oldest write behind that tick. 0: there is none, or this node is no primary. */
+/* Estimates the age of the oldest write after tick `acked`. Returns 0 if there is none or this
+ * node is not the primary. */
 uint64_t ticker_lag_ms(uint64_t acked);
-uint64_t ticker_confirmed(void); /* the time of the newest such tick */
+uint64_t ticker_confirmed(void); /* Returns the time of the newest confirmed tick. */
 
 #endif
