@@ -1,12 +1,13 @@
-/* What a restore or an import brings and no ordinary command can say: entries of history, the horizon of their rule, and effects on
- * values of engines. These commands run on the shard of their key. */
+/* node/backup/apply.c: commands that restore what no ordinary command can express: history
+ * entries, the horizon of a retention rule, and effects on engines' values. BACKUP.APPLY runs on
+ * its key's shard, and BACKUP.HORIZON on every shard. */
 #include "engines/engines.h"
 #include "engines/temporal/temporal.h"
 #include "node/backup/backup.h"
 #include "node/migration/migration.h"
 #include "shard/exec/replay.h"
 
-/* BACKUP.APPLY key engine opcode argument … */
+/* Implements BACKUP.APPLY key engine opcode argument … */
 void backup_run_apply(struct exec *x)
 {
     int64_t engine, opcode;
@@ -39,7 +40,7 @@ void backup_run_apply(struct exec *x)
         reply_error(x->reply, "ERR the record does not fit the value of that key");
 }
 
-/* BACKUP.HORIZON prefix milliseconds [index] */
+/* Implements BACKUP.HORIZON prefix milliseconds [index] */
 void backup_run_horizon(struct exec *x)
 {
     int64_t ms;

@@ -1,5 +1,6 @@
-/* The commands by which moonctl backs a node up and restores into it, and the fields of INFO about backups. They run on the
- * worker of their connection. */
+/* node/backup/commands.c: the command specs with which moonctl backs up and restores a node;
+ * BACKUP.STATE, BACKUP.HOLD and BACKUP.NOTE; and the backup fields of INFO. They run on the
+ * connection's worker. */
 #include "node/commands.h"
 
 #include "node/admin/info.h"
@@ -9,7 +10,7 @@
 #define LEASE_SECONDS_MAX 86400u
 #define ERR_LEASES "TRYAGAIN too many backups hold this node's log"
 
-/* Parses the arguments from the first on. False: it has replied. */
+/* Parses all arguments as numbers, at most `max`. Returns false after replying with an error. */
 static bool take_numbers(struct call *c, uint64_t *out, uint32_t max)
 {
     bool ok = c->argc - 1 <= max;
@@ -23,7 +24,9 @@ static bool take_numbers(struct call *c, uint64_t *out, uint32_t max)
 
 struct shard_state {
     uint64_t lsn, keys;
-    int64_t ahead_us; /* the time of its newest frame, if the clock was set back behind that */
+    /* Timestamp of the shard's newest frame if that is in the future, because the clock was set
+     * back. Otherwise 0. */
+    int64_t ahead_us;
 };
 struct question {
     int64_t since_us, asked_us;

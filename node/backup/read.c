@@ -1,5 +1,5 @@
-/* BACKUP.READ: a thread of its own reads the files for each request, so no shard waits for the disk. This file is also the worker
- * part of the folder. */
+/* node/backup/read.c: BACKUP.READ, and this folder's worker hooks. Each request reads the WAL
+ * files on its own thread, so no shard waits for the disk. */
 #include "node/backup/backup.h"
 #include "node/config/config.h"
 #include "node/persistence/late_log.h"
@@ -7,8 +7,8 @@
 #include "shard/base/cpu.h"
 #include "shard/rt/inbox.h"
 
-#define REPLY_BYTES (256u << 10) /* and the rest of the last frame */
-#define AT_ONCE_MAX 16u          /* threads of one worker */
+#define REPLY_BYTES (256u << 10) /* A reply ends with the frame that reaches this size. */
+#define AT_ONCE_MAX 16u          /* Most reading threads per worker. */
 
 struct job {
     struct inbox_link done;
@@ -26,7 +26,8 @@ struct backup_work {
     uint32_t count;
 };
 
-/* ---- the directory may be closed while the node runs, by CONFIG SET appendonly no */
+/* ---- A count of the WAL directory's users, because CONFIG SET appendonly no can close it at
+ * any time. */
 
 static struct {
     pthread_mutex_t lock;
@@ -128,7 +129,7 @@ void backup_read(struct call *c, const struct log_range *range, int64_t until_us
     worker_ask(c, call_conn(c)->worker->index, begin, finish, j);
 }
 
-/* ---- the parts */
+/* ---- the worker's hooks */
 
 static bool has_done(const struct worker *w)
 {
@@ -140,7 +141,8 @@ static bool init(void)
 {
     notes_load(node.dir);
     if (!config.cluster_enabled && note_get(NOTE_COPIED) == INT64_MAX)
-        note_set(NOTE_COPIED, node.start_wall_us); /* That copy will never be finished. */
+        /* A restart interrupted the copy, and outside a cluster it will never finish. */
+        note_set(NOTE_COPIED, node.start_wall_us);
     return true;
 }
 

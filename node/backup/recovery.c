@@ -1,6 +1,7 @@
-/* recovery-target-time and recovery-target-lsn: before the node loads anything, the main thread copies the log up to the target
- * and exchanges the two directories in one step. The old log stays beside the new one. The new one names the target in the file
- * RECOVERED, so a setting that is left in place does not discard later writes at the next start. */
+/* node/backup/recovery.c: recovery-target-time and recovery-target-lsn. Before the node loads
+ * anything, the main thread copies the WAL up to the target and atomically swaps the two
+ * directories. The old WAL is kept. The new one records the target in the file RECOVERED, so a
+ * setting that is left in place does not discard later writes at the next startup. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -20,7 +21,7 @@
 
 static char target_time[64], target_lsn[64];
 
-/* "lsn", "shard:lsn" or "generation:shard:lsn" */
+/* Parses "lsn", "shard:lsn" or "generation:shard:lsn". */
 static bool parse_place(struct bytes text, struct journal_place *out)
 {
     uint64_t n[3] = {JOURNAL_ANY, JOURNAL_ANY, JOURNAL_ANY};
@@ -37,7 +38,7 @@ static uint32_t changes_of(const struct journal_unit *u)
     static struct cdc_changes changes = {.all.tag = MEM_JOURNAL, .image.tag = MEM_JOURNAL};
     changes.all.len = changes.count = 0;
     enum rc rc = cdc_changes_add(&changes, u);
-    (void)rc; /* The replay refuses a record that it does not know. */
+    (void)rc; /* Ignore errors: replay will refuse a record that it does not know. */
     return changes.count;
 }
 
@@ -59,7 +60,8 @@ static bool sync_path(const char *path)
     return ok;
 }
 
-/* IMPORT says that files of Redis in the directory were taken over already. */
+/* Swaps the copy in for the WAL directory. The IMPORT mark is carried over, so that Redis's
+ * files are not imported again. */
 static bool put_in_place(const char *copy, const char *target)
 {
     char logs[128], path[160];

@@ -1,6 +1,9 @@
-/* Which slots this node had when, and since when its WAL is a true record of them. A restore to a past moment takes each slot
- * from the node that owned it then. The first worker that takes a new slot map notes it, before any worker acts on it. All of
- * this is in memory: it reaches back to the start of the process. */
+/* node/backup/timeline.c: records which slots this node owned at each time, and since when its
+ * WAL is a faithful history of them. A point-in-time restore takes each slot from the node that
+ * owned it at that time.
+ *
+ * The first worker to adopt a new slot map records it, before any worker acts on it. The
+ * timeline is kept only in memory, so it goes back at most to the start of the process. */
 #include "node/backup/backup.h"
 #include "node/cluster/cluster.h"
 #include "node/persistence/notes.h"
@@ -11,12 +14,12 @@
 struct entry {
     int64_t us;
     uint64_t version;
-    struct buf slots; /* "owned staged importing", each as ranges */
+    struct buf slots; /* The text "owned staged importing", each a list of slot ranges. */
 };
 static struct {
     pthread_mutex_t lock;
     struct entry ring[ENTRIES_MAX];
-    uint64_t count, version; /* entries ever made; the newest map that was seen */
+    uint64_t count, version; /* The number of entries ever made, and the newest map version seen. */
     struct topo_cluster_id cluster;
     _Atomic int64_t whole_since_us;
 } timeline = {.lock = PTHREAD_MUTEX_INITIALIZER};
@@ -38,7 +41,7 @@ static void add_ranges(struct buf *out, const uint8_t *claims, enum claim claim)
 
 static void describe(const struct slotmap *map, uint16_t group, struct buf *out)
 {
-    static uint8_t claims[SLOT_COUNT]; /* under the lock */
+    static uint8_t claims[SLOT_COUNT]; /* Guarded by timeline.lock. */
     memset(claims, 0, sizeof claims);
     struct topo_id id = group != SLOTMAP_NONE ? map->groups[group].id : (struct topo_id){{0}};
     for (uint32_t i = 0; group != SLOTMAP_NONE && i < map->migrations_count; i++) {
@@ -71,7 +74,8 @@ static void note_map(const struct worker *w)
         buf_free(&slots);
         return;
     }
-    /* A replica gets the map and the data of a move at different times. */
+    /* A replica gets a migration's map and its data at different times, so its earlier history
+     * is unreliable. */
     if (timeline.count == 0 || role_is_replica()) raise_whole_since(now_us);
     if (timeline.count >= ENTRIES_MAX)
         raise_whole_since(timeline.ring[(timeline.count + 1) % ENTRIES_MAX].us);
@@ -80,7 +84,9 @@ static void note_map(const struct worker *w)
     timeline.count++;
 }
 
-/* A replica that has lost its link and is promoted has all that survives. One that finds its primary again was behind. */
+/* Tracks when this node copies data or falls behind. A replica that reconnects to its primary
+ * was behind, so its history counts only from then on. One that is promoted instead has
+ * everything that survived. */
 static void follow_role(void)
 {
     static bool was_behind;
