@@ -1,5 +1,6 @@
-/* Clients that find their primary through Redis Sentinel can ask any node of a cluster in which one group has all
- * slots. Every node plays a sentinel and answers from its worker's slot map. The last part runs on the ctl thread. */
+/* node/sentinel/sentinel.c: lets clients that find their primary through Redis Sentinel use a
+ * cluster in which one group has all slots. Every node acts as a sentinel, and answers on the
+ * client's worker from its slot map. The last section runs on the control thread. */
 #include <stdio.h>
 
 #include "cluster/control/meta.h"
@@ -11,10 +12,10 @@
 #define TELL_MS 1000u
 
 static char master_name[128];
-/* A client has asked this node; a client has asked any node. */
+/* was_asked: a client has sent SENTINEL to this node. is_in_use: to this node or another. */
 static atomic_bool was_asked, is_in_use;
 
-/* NULL: no group has slots, or several have. */
+/* Returns the group that owns all assigned slots, or NULL if there is no such group. */
 static const struct slotmap_group *only_group(const struct slotmap *map)
 {
     const struct slotmap_group *g = slotmap_owner(map, 0);
@@ -32,7 +33,7 @@ static struct address address_of(const struct topo_node_info *info, struct clust
     struct bytes host = client.endpoint == CLUSTER_BY_HOSTNAME && info->hostname.len > 0
                             ? info->hostname
                             : info->ip;
-    /* A node that is alone has not learnt its address. */
+    /* A node that has never met another does not know its own address. */
     if (host.len == 0)
         host =
             bytes_of(config.bind_count > 0 && strchr(config.bind[0], '*') == NULL ? config.bind[0]
@@ -67,7 +68,7 @@ static bool is_down(const struct query *q, uint16_t at)
     return q->view.map->unconfirmed || q->view.map->nodes[at].down;
 }
 
-/* Begins the map of a node with the five fields that all roles have. */
+/* Begins the reply map for a node, with the five fields that all roles have. */
 static void reply_instance(const struct query *q, uint16_t at, const char *role,
                            int64_t more_fields)
 {
@@ -108,7 +109,8 @@ static void reply_masters(const struct query *q)
 static void reply_address(const struct query *q)
 {
     struct address a = address_of(&q->view.map->nodes[q->group->primary].info, q->client);
-    if (q->view.map->unconfirmed) { /* what it knew before its restart may be wrong by now */
+    /* The map dates from before a restart and may be out of date. */
+    if (q->view.map->unconfirmed) {
         reply_null_array(q->reply);
         return;
     }
@@ -222,11 +224,12 @@ CONFIG_SUBJECT(sentinel);
 
 struct sentinel {
     uint64_t map_version;
-    struct topo_id primary; /* none: there is no single one */
+    struct topo_id primary; /* The zero ID if no single group has all slots. */
     struct address address;
 };
 
-/* Sentinel does this too: such clients do not follow MOVED, but they ask again when they lose their connection. */
+/* Disconnects a client of a demoted primary, as Sentinel does. Such clients do not follow MOVED,
+ * but they ask for the primary again when they lose their connection. */
 static void disconnect(struct conn *c, void *unused)
 {
     (void)unused;
@@ -266,7 +269,8 @@ static void go_on(struct worker *w)
 const struct worker_part sentinel_part = {
     .state_bytes = sizeof(struct sentinel), .cluster_only = true, .go_on = go_on};
 
-/* ---- the ctl thread: a client asks one node and uses another, so the members of the group are told */
+/* ---- On the control thread. A client may query one node and use another, so this node tells
+ * the group's members that Sentinel clients exist. */
 
 static void tick(struct loop *l)
 {
