@@ -29,7 +29,9 @@ void backup_run_apply(struct exec *x)
     bool of_key =
         engine == 0 && (opcode == OP_EFFECT || (opcode >= OP_XADD && opcode <= OP_HSETEX));
     if (!(of_history || of_key) || !migration_is_well_formed(x->shard, &u))
-        reply_error(x->reply, "ERR this is no record that BACKUP.APPLY takes");
+        reply_error(
+            x->reply,
+            "ERR BACKUP.APPLY does not accept this kind of record, or the record is malformed");
     else if (of_history && !temporal_may_append(x->shard, &entry))
         reply_error(x->reply,
                     "ERR the key has a newer history here: it was written during the restore");

@@ -8,7 +8,7 @@
 #include "node/persistence/notes.h"
 
 #define LEASE_SECONDS_MAX 86400u
-#define ERR_LEASES "TRYAGAIN too many backups hold this node's log"
+#define ERR_LEASES "TRYAGAIN too many backups hold this node's WAL"
 
 /* Parses all arguments as numbers, at most `max`. Returns false after replying with an error. */
 static bool take_numbers(struct call *c, uint64_t *out, uint32_t max)
@@ -97,7 +97,7 @@ static void join_state(struct call *c, void *question, const struct bytes *parts
             "LOADING the node is copying its primary, or has not heard from its cluster yet");
     else if (node.shared.refusing != 0)
         reply_error(c->reply,
-                    "MISCONF the node cannot write its log, which may lack the newest changes");
+                    "MISCONF the node cannot write its WAL, which may lack the newest changes");
     else
         reply_state(c->reply, set, question, parts, count);
     if (set != NULL) backup_leave_log();
@@ -120,7 +120,8 @@ static void run_hold(struct call *c)
     uint64_t words[3 + SHARDS_MAX] = {0};
     if (!take_numbers(c, words, COUNT_OF(words))) return;
     if (words[1] > LEASE_SECONDS_MAX || words[2] > UINT32_MAX) {
-        reply_error(c->reply, "ERR a lease lasts a day at most, and a generation has 32 bits");
+        reply_error(c->reply,
+                    "ERR seconds must be at most 86400, and the generation must fit in 32 bits");
         return;
     }
     struct log_hold from = {.generation = (uint32_t)words[2]};

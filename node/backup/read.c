@@ -71,9 +71,9 @@ static void *read_frames(void *job)
         journal_read_frames(j->set, w->shard.io, &j->range, j->until_us, REPLY_BYTES, &j->frames);
     backup_leave_log();
     if (rc == RC_NOTFOUND)
-        j->error = "LOGGONE a checkpoint has removed that part of the log";
+        j->error = "LOGGONE a checkpoint has removed that part of the WAL";
     else if (rc != RC_OK)
-        j->error = "IOERR the log cannot be read at that position";
+        j->error = "IOERR the WAL cannot be read at that position";
     inbox_add(&((struct backup_work *)part_state(w, backup))->done, &j->done);
     reactor_wake(&w->shard.reactor);
     return NULL;
@@ -105,7 +105,7 @@ static void begin(struct worker *w, struct everywhere *ask, void *job)
         return;
     }
     j->error =
-        j->set == NULL ? ERR_BACKUP_NO_LOG : "TRYAGAIN too many reads of the log are under way";
+        j->set == NULL ? ERR_BACKUP_NO_LOG : "TRYAGAIN too many reads of the WAL are in progress";
     if (j->set != NULL) backup_leave_log();
     worker_answer(w, ask);
 }

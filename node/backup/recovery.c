@@ -91,20 +91,19 @@ static enum rc recover(struct io *io, const char *target, const char *copy, stru
     if (rc == RC_OK) rc = log_copy_checked(&c, io, &done, why);
     if (rc == RC_OK && place.end != UINT64_MAX) rc = journal_place_cut(copy, io, &place, why);
     if (rc != RC_OK || put_in_place(copy, target)) return rc;
-    buf_addf(why, "cannot exchange the logs: %s", strerror(errno));
+    buf_addf(why, "cannot put the recovered WAL in place: %s", strerror(errno));
     return RC_IO;
 }
 
 static const char *obstacle(int lock_fd)
 {
     if (config.cluster_enabled || access("CLUSTER", F_OK) == 0)
-        return "the other members of a cluster would not go back with this one. Use `moonctl "
-               "restore --at`";
-    if (!config.appendonly) return "it needs the log, and appendonly is no";
+        return "one member of a cluster cannot be rolled back alone. Use `moonctl restore --at`";
+    if (!config.appendonly) return "it needs the WAL, but appendonly is no";
     if (target_lsn[0] == 0 && time_text_parse(target_time) > clock_wall_us(&clock_real))
-        return "that time has not come yet";
+        return "that time is in the future";
     return lock_fd >= 0 && flock(lock_fd, LOCK_EX | LOCK_NB) != 0
-               ? "another process runs on this directory"
+               ? "another process is using this directory"
                : NULL;
 }
 
@@ -128,12 +127,12 @@ int recovery_run(struct io *io)
     enum rc rc = refusal != NULL ? RC_INVALID : recover(io, target, copy, &why);
     if (lock_fd >= 0) (void)close(lock_fd);
     if (rc == RC_OK)
-        log_warning(
-            "recovery",
-            "the data is taken back to %s %s. The whole log stays in %s/%s until you remove that",
-            setting, target, node.dir, copy);
+        log_warning("recovery",
+                    "the data is rolled back to %s %s. The original WAL is kept in %s/%s until you "
+                    "remove it",
+                    setting, target, node.dir, copy);
     else
-        log_warning("recovery", "%s %s is refused, and the log is unchanged: %.*s", setting, target,
+        log_warning("recovery", "%s %s is refused, and the WAL is unchanged: %.*s", setting, target,
                     (int)why.len, why.len > 0 ? (const char *)why.data : "");
     buf_free(&why);
     return rc == RC_OK ? -1 : 1;

@@ -293,7 +293,7 @@ static void read_group(struct run *r, const struct slotmap_group *g)
     else if (says(r, PART_WAITS, &number))
         r->is_held_up = true;
     else if (says(r, PART_NO_SLOT, NULL) && !is_known && g->slots_count > 0)
-        fail(r, "CURSORTOOOLD a group has got hash slots otherwise than by a migration: empty your "
+        fail(r, "CURSORTOOOLD a group received hash slots without an atomic migration: empty your "
                 "copy and create the slot again");
     else
         take_failure(r, g);
@@ -453,7 +453,8 @@ void cdc_coordinate(struct cdc_job *job)
         (void)pthread_detach(thread);
         return;
     }
-    job->error = "ERR the system lets no further thread begin";
+    job->error =
+        "ERR cannot start a thread for this request: try again, or raise the limit of processes";
     cdc_job_return(job);
 }
 

@@ -13,7 +13,7 @@
 #define PATIENCE_MS 3000u /* Time limit for waiting for a tick, and for searching for a position. */
 #define SLICE_TRANSACTIONS 16384u
 #define BATCH_BYTES (4u << 20)
-#define ERR_NOT_NOW "TRYAGAIN a group has no primary that serves, or its replicas are behind"
+#define ERR_NOT_NOW "TRYAGAIN a group has no serving primary, or its replicas are behind"
 #define ERR_BROKEN                                                                                 \
     "CURSORTOOOLD the slot is broken, as it lagged by more than cdc-max-lag: drop it, create it "  \
     "again and begin with an empty copy"
@@ -59,7 +59,7 @@ static const char *add_slot(struct cdc_job *job, struct group_slot **out)
         rq->start == CDC_FROM_CURSOR ? stream_cursor_find(&job->rq.stream, rq->group) : NULL;
     if (cdc_group_find(rq->slot) != NULL) return ERR_BUSY_SLOT;
     if (given != NULL && given->node != 0)
-        return "ERR that cursor lies in a snapshot: create the slot at 0";
+        return "ERR that cursor is inside a snapshot: create the slot at 0";
     if (rq->start == CDC_FROM_CURSOR &&
         (given == NULL || given->tick < cdc_group_oldest() || given->tick > cdc_group.last.time))
         return ERR_CURSOR_TOO_OLD;
@@ -78,8 +78,8 @@ static const char *follow_arrival(struct cdc_job *job)
     struct group_slot *s = cdc_group_find(job->rq.slot);
     if (s == NULL && (s = cdc_group_add(job->rq.slot)) != NULL) s->of_cluster = true;
     if (s == NULL || !s->of_cluster)
-        return "ERR the group has a slot of its own with the name of one of the cluster, or too "
-               "many";
+        return "ERR the target group has too many CDC slots, or one with the same name as a "
+               "cluster-wide slot: drop it first";
     job->ticket = ticker_note_arrival(source->group, source->tick);
     return NULL;
 }

@@ -26,7 +26,7 @@
 #define IDLE_FEEDS 32u
 #define IDLE_FEED_MS 5000u
 #define ERR_NO_LOG                                                                                 \
-    "ERR change capture reads the log, and this node has none: CONFIG SET appendonly yes, then "   \
+    "ERR change capture reads the WAL, and this node has none: CONFIG SET appendonly yes, then "   \
     "wait for its first checkpoint"
 
 static struct {
@@ -102,10 +102,10 @@ enum progress cdc_reader_fail(struct cdc_job *job, enum rc rc)
             job,
             "CURSORTOOOLD before change capture was used, a key outside your filter was renamed "
             "into it: run BGREWRITEAOF, empty your copy and read again from cursor 0");
-    log_warning("cdc", "the log cannot be read: %s", rc_text(rc));
-    if (rc == RC_NOMEM) return end_with(job, "OOM there is no memory to read the log: try again");
-    return end_with(job, "IOERR the log cannot be read at that cursor: try again; if it stays so, "
-                         "run BGREWRITEAOF and read from cursor 0");
+    log_warning("cdc", "the WAL cannot be read: %s", rc_text(rc));
+    if (rc == RC_NOMEM) return end_with(job, "OOM there is no memory to read the WAL: try again");
+    return end_with(job, "IOERR the WAL cannot be read at that cursor: try again; if that fails "
+                         "too, run BGREWRITEAOF and read from cursor 0");
 }
 
 /* Reads one slice of transactions, and makes events of them if `keeps`. Returns RC_OK if there
@@ -139,7 +139,7 @@ static enum progress run_at_cursor(struct cdc_job *job)
     rq->cursor = *cdc_feed_cursor(job->feed);
     if (rc == RC_AGAIN && job->moved) reader.last_end = rq->cursor;
     if (seeks)
-        return hurried ? end_with(job, "UNBLOCKED the end of the log was not reached: try again")
+        return hurried ? end_with(job, "UNBLOCKED the end of the WAL was not reached: try again")
                        : JOB_GOES_ON;
     if (rq->verb == CDC_SLOT_CREATE)
         return end_with(job, cdc_slot_create(&reader.log, rq->slot, &rq->cursor));
@@ -315,7 +315,7 @@ const char *cdc_reader_start(struct worker *w)
     (void)pthread_mutex_unlock(&shared.lock);
     return shared.set != NULL
                ? NULL
-               : "ERR the thread that reads the log cannot start: raise the limit of processes";
+               : "ERR the thread that reads the WAL cannot start: raise the limit of processes";
 }
 
 void cdc_reader_submit(struct cdc_job *job)

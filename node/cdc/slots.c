@@ -106,7 +106,8 @@ bool cdc_slots_upkeep(const struct cdc_log *log)
         bool known = cdc_lag(log, &s->cursor, &s->lag_bytes);
         if (known && !lags_too_far(s)) continue;
         log_warning("cdc", "slot %s is broken: %s", s->name + is_hidden(s->name),
-                    known ? "it lags by more than cdc-max-lag" : "its log is gone");
+                    known ? "it lags by more than cdc-max-lag"
+                          : "the WAL no longer has its position");
         s->broken = unsaved = true;
     }
     return !unsaved || save(log);
@@ -117,8 +118,8 @@ static const char *refusal(const struct slot *s)
     if (s == NULL) return ERR_NO_SLOT;
     return !s->broken ? NULL
                       : "CURSORTOOOLD the slot is broken, as it lagged by more than cdc-max-lag or "
-                        "lost its log: drop it, "
-                        "create it again and begin with an empty copy";
+                        "the WAL no longer has its position: drop it, create it again and begin "
+                        "with an empty copy";
 }
 
 const char *cdc_slot_cursor(const char *name, struct cdc_cursor *out)
@@ -142,7 +143,7 @@ const char *cdc_slot_create(const struct cdc_log *log, const char *name,
     (void)snprintf(s->name, sizeof s->name, "%s", name);
     if (!cdc_lag(log, at, &s->lag_bytes)) return ERR_CURSOR_TOO_OLD;
     if (lags_too_far(s))
-        return "ERR the log behind that cursor is larger than cdc-max-lag: run BGREWRITEAOF first, "
+        return "ERR the WAL after that cursor is larger than cdc-max-lag: run BGREWRITEAOF first, "
                "begin at $, or raise the setting";
     count++;
     if (save(log)) return NULL;

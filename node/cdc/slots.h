@@ -13,8 +13,8 @@
 #define ERR_NO_SLOT "ERR no such slot: CDC.SLOT LIST names them, CDC.SLOT CREATE makes one"
 #define ERR_BUSY_SLOT "BUSYSLOT a slot of that name exists: read from it by @name, or drop it first"
 #define ERR_CURSOR_TOO_OLD                                                                         \
-    "CURSORTOOOLD this node's log does not have that position any more: empty your copy and read " \
-    "again from cursor 0; CDC.SLOT CREATE keeps the log for a consumer"
+    "CURSORTOOOLD this node's WAL does not have that position any more: empty your copy and read " \
+    "again from cursor 0; CDC.SLOT CREATE keeps the WAL for a consumer"
 
 extern _Atomic uint64_t cdc_max_lag_bytes;
 

@@ -62,7 +62,7 @@ static bool fail(struct driver *d, const char *what, struct bytes detail)
 
 static bool goes_on(struct driver *d)
 {
-    const char *fault = node.stopping ? "the source stops" : slot_export.fault;
+    const char *fault = node.stopping ? "the source is shutting down" : slot_export.fault;
     return fault == NULL || fail(d, "", bytes_of(fault));
 }
 
@@ -190,7 +190,7 @@ static bool sync_target(struct driver *d)
     /* The target has no WAL to sync. */
     if (error_begins(&reply, "ERR WAITAOF cannot be used when numlocal")) return true;
     return accepted(d, &reply) && ((reply.count == 2 && reply.items[0].integer == 1) ||
-                                   fail(d, "", BYTES_LIT("the target has not synced its log")));
+                                   fail(d, "", BYTES_LIT("the target has not synced its WAL")));
 }
 
 /* ---- the data */

@@ -195,8 +195,8 @@ static void supervise(struct worker *w)
     const struct migration_worker *s = migration__of(w);
     const struct topo_migration *m = migration__migration_of(s->map, s->group);
     bool same = m != NULL && topo_id_equal(m->id, slot_export.migration->id);
-    const char *fault =
-        same ? migration__obstacle(s->map, m) : "it was cancelled, or another one came between";
+    const char *fault = same ? migration__obstacle(s->map, m)
+                             : "it was cancelled, or replaced by another migration";
     if (fault != NULL) interrupt(fault);
     if (slot_export.stage == EXPORT_WANTS_SNAPSHOT && !node.stopping && saving_begin(w, &snapshot))
         migration_wake();

@@ -93,9 +93,10 @@ static void begin(struct worker *w, struct everywhere *ask, void *arg)
     j->worker = w;
     j->ask = ask;
     if (work->count == AT_ONCE_MAX)
-        j->error = "ERR too many keys are on their way to other nodes; try again";
+        j->error = "ERR too many MIGRATE commands are in progress; try again";
     else if (!connect_here(w, j) || pthread_create(&j->thread, NULL, run, j) != 0)
-        j->error = "ERR the system lets no further thread or connection begin";
+        j->error = "ERR cannot start a thread or connection for MIGRATE: try again, or raise the "
+                   "limits of processes and open files";
     if (j->error == NULL) {
         work->count++;
         return;

@@ -93,11 +93,11 @@ static enum rc commit(struct io *io)
         atomic_store(&checkpoint_imported_bytes, 0);
         atomic_store(&run.before_bytes, 0);
         atomic_store(&run.since_bytes, run.cut_bytes);
-        log_notice("checkpoint", "%.1f MB written in %lld s; %u files of the log removed",
+        log_notice("checkpoint", "%.1f MB written in %lld s; %u WAL files removed",
                    (double)stats.bytes / (1 << 20), (long long)saving_ms(&checkpoint) / 1000,
                    stats.files_removed);
     } else {
-        log_warning("checkpoint", "not valid: %s%s%.*s; the log stays as it is", rc_text(rc),
+        log_warning("checkpoint", "commit failed: %s%s%.*s; the WAL is unchanged", rc_text(rc),
                     why.len > 0 ? ": " : "", (int)why.len, (const char *)why.data);
     }
     buf_free(&why);
@@ -113,7 +113,7 @@ static void *finish(void *arg)
     } else {
         journal_checkpoint_drop(run.cp, arg);
         if (!atomic_load(&node.stopping))
-            log_warning("checkpoint", "given up: %s; the log stays as it is", rc_text(rc));
+            log_warning("checkpoint", "abandoned: %s; the WAL is unchanged", rc_text(rc));
     }
     note_end(rc == RC_OK);
     return NULL;
@@ -185,10 +185,10 @@ const char *checkpoint_ask(struct worker *w, bool *scheduled_out)
 {
     *scheduled_out = false;
     if (w->shard.journal == NULL && !late_log_ready())
-        return "ERR there is no log to rewrite: appendonly is no";
+        return "ERR there is no WAL to rewrite: appendonly is no";
     for (const struct engine *const *e = engines; *e != NULL; e++)
         if ((*e)->apply != NULL && (*e)->restate == NULL)
-            return "ERR an engine is in use whose data only the log holds";
+            return "ERR cannot rewrite the WAL: an engine in use does not support checkpoints";
     if (saving_begin(w, &checkpoint)) {
         atomic_store(&run.scheduled, false);
         return NULL;

@@ -262,9 +262,9 @@ static void *write_file(void *arg)
     if (ok)
         log_notice("dump", "%.1f MB saved", (double)f.bytes / (1 << 20));
     else if (f.err != 0)
-        log_warning("dump", "not saved, the last one stays: %s", strerror(f.err));
+        log_warning("dump", "the dump failed, and the previous one is kept: %s", strerror(f.err));
     else
-        log_notice("dump", "given up, the last one stays");
+        log_notice("dump", "the dump was cancelled, and the previous one is kept");
     note_end(ok, f.err != 0);
     return NULL;
 }
@@ -399,9 +399,8 @@ static void tell_waiters(struct worker *w)
 
 static void give_up_stop(void)
 {
-    log_warning("stop",
-                "the keys could not be saved: the node goes on. A second signal or SHUTDOWN "
-                "NOSAVE stops it without that");
+    log_warning("stop", "the keys could not be saved, so the node keeps running. A second signal "
+                        "or SHUTDOWN NOSAVE stops it without saving");
     handover_cancel();
     if (run.last_tries > 0) pause_writes(false);
     pause_look_everywhere();

@@ -120,7 +120,7 @@ static int64_t load_block(struct dump_file *f, struct io *io, uint64_t number, c
     enum rc rc = cipher_decrypt(&f->cipher, f->head, number, bytes_view(NULL, 0),
                                 bytes_view(f->block, f->used), f->block + f->used, f->block);
     *why = rc == RC_NOTFOUND ? "encrypted with a key that encryption-key-file does not hold"
-                             : "damaged: an encrypted block does not fit its tag";
+                             : "damaged: an encrypted block fails authentication";
     if (rc != RC_OK) return -EIO;
     f->number = number;
     *why = NULL;

@@ -66,7 +66,7 @@ static void *open_set(void *io)
         if (rc != RC_OK) journal_set_close(late.set);
     }
     if (rc != RC_OK) {
-        log_warning("journal", "appendonly yes: the log cannot be opened: %s%s%.*s", rc_text(rc),
+        log_warning("journal", "appendonly yes: the WAL cannot be opened: %s%s%.*s", rc_text(rc),
                     why.len > 0 ? ": " : "", (int)why.len,
                     why.len > 0 ? (const char *)why.data : "");
         late.not_before_ms = mono_ms() + AGAIN_MS;
@@ -105,7 +105,8 @@ void late_log_begin(void)
     for (uint32_t i = 0; i < node.shards; i++)
         worker__begin_log(node.workers[i], late.dir_fd[i]);
     atomic_store(&late.stage, LATE_BEGAN);
-    log_notice("journal", "appendonly yes: the log begins, and counts with its first checkpoint");
+    log_notice("journal", "appendonly yes: the WAL has started, and protects the data once its "
+                          "first checkpoint is done");
 }
 
 void late_log_counts(void)
@@ -160,7 +161,7 @@ static enum rc take_logs(struct worker *leader)
     checkpoint_found(0, 0);
     atomic_store(&late.stage, LATE_ENDS);
     saving_over();
-    log_notice("journal", "appendonly no: the log has ended");
+    log_notice("journal", "appendonly no: the WAL is switched off");
     return RC_OK;
 }
 
@@ -171,7 +172,9 @@ static void on_saved(struct worker *w, void *ctx, bool ok)
     late.saved = ok;
     late.not_before_ms = ok ? 0 : mono_ms() + AGAIN_MS;
     atomic_store(&late.stage, LATE_COUNTS);
-    if (!ok) log_warning("journal", "appendonly no: the log goes on until all keys are saved");
+    if (!ok)
+        log_warning("journal",
+                    "appendonly no: the dump failed, so the WAL stays on until all keys are saved");
 }
 
 /* Closes the WAL directory, on a background thread. If a dump was saved, the WAL is deleted so
@@ -189,8 +192,8 @@ static void *close_set(void *io)
         rc = journal_set_drop(late.set, io, &why);
     }
     if (rc != RC_OK)
-        log_warning("journal", "the log stays: %s: %.*s", rc_text(rc), (int)why.len,
-                    why.len > 0 ? (const char *)why.data : "");
+        log_warning("journal", "appendonly no: the old WAL could not be removed: %s: %.*s",
+                    rc_text(rc), (int)why.len, why.len > 0 ? (const char *)why.data : "");
     journal_set_close(late.set);
     buf_free(&why);
     late.saved = false;

@@ -76,7 +76,7 @@ static void tell_progress(const char *doing)
 static void note_stop(int number)
 {
     if (!atomic_exchange(&node.stopping, true))
-        log_notice("stop", "%s received while the data is loaded: closing",
+        log_notice("stop", "%s received while loading the data: shutting down",
                    number == SIGINT ? "SIGINT" : "SIGTERM");
 }
 
@@ -147,7 +147,7 @@ static bool open_logs(struct io *io, const sigset_t *signals, bool *failed_out)
     opts.watch_ctx = &w;
     buf_init(&why, MEM_NODE);
     enum rc rc = journal_set_open(&opts, io, &node.journal_set, &why);
-    (void)snprintf(what, sizeof what, "cannot open the log in %s", node.dir);
+    (void)snprintf(what, sizeof what, "cannot open the WAL in %s", node.dir);
     bool stopped = rc == RC_CLOSED && atomic_load(&node.stopping);
     *failed_out = rc != RC_OK && !stopped;
     if (*failed_out) log_failure(what, rc, &why);
@@ -164,7 +164,7 @@ static bool begin_generation(void)
     struct buf why;
     buf_init(&why, MEM_NODE);
     enum rc rc = journal_set_start(node.journal_set, &why);
-    if (rc != RC_OK) log_failure("cannot begin a new generation of the log", rc, &why);
+    if (rc != RC_OK) log_failure("cannot begin a new generation of the WAL", rc, &why);
     buf_free(&why);
     return rc == RC_OK;
 }

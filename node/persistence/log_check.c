@@ -23,7 +23,7 @@ static bool has_log(void)
 static enum log_check_exit fail(enum rc rc, const struct buf *why)
 {
     (void)fflush(stdout);
-    (void)fprintf(stderr, "moon: the log in %s cannot be read: %s%s%.*s\n", node.dir, rc_text(rc),
+    (void)fprintf(stderr, "moon: the WAL in %s cannot be read: %s%s%.*s\n", node.dir, rc_text(rc),
                   why->len > 0 ? ": " : "", (int)why->len,
                   why->len > 0 ? (const char *)why->data : "");
     return rc == RC_LOCKED ? LOG_CHECK_IN_USE : LOG_CHECK_FAILED;
@@ -42,8 +42,8 @@ static enum log_check_exit repair(struct io *io)
     buf_free(&why);
     if (code != LOG_CHECK_OK) return code;
     if (config.log_repair) {
-        (void)printf("%s: repaired: what lay before the damage is kept, files given up are named "
-                     "dropped-… in %s/log\n",
+        (void)printf("%s: repaired: the data before the damage is kept, and discarded files are "
+                     "named dropped-… in %s/log\n",
                      node.dir, node.dir);
         return LOG_CHECK_OK;
     }

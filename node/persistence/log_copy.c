@@ -72,8 +72,8 @@ enum rc log_copy_checked(const struct journal_copy *c, struct io *io, struct jou
     }
     if (c->until_us < copied_us) {
         buf_addf(why,
-                 "it reaches back to %s only, when the node got its data from another one: use "
-                 "that node, or a backup",
+                 "the WAL reaches back to %s only, when the node copied its data from another one: "
+                 "use that node, or a backup",
                  time_text_of(copied_us + 999).text);
         return RC_INVALID;
     }

@@ -126,16 +126,15 @@ static void join(struct call *c, void *arg, const struct bytes *parts, uint32_t 
 static void log_reload(struct call *c)
 {
     if (!config.appendonly || node.journal_set == NULL) {
-        reply_error(c->reply, "ERR there is no log: appendonly is no");
+        reply_error(c->reply, "ERR there is no WAL: appendonly is no");
         return;
     }
     struct checkpoint_facts checkpoints;
     checkpoint_facts(&checkpoints);
     /* Renames that cross shards need several threads to replay. */
     if (rename_was_handed_over() && checkpoints.count == 0) {
-        reply_error(
-            c->reply,
-            "ERR the log has renames from another number of shards: run BGREWRITEAOF first");
+        reply_error(c->reply, "ERR the WAL has renames that were logged with a different number of "
+                              "shards: run BGREWRITEAOF first");
         return;
     }
     struct buf *why = mem_alloc(MEM_EXEC, sizeof *why);

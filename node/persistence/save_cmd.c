@@ -116,7 +116,7 @@ static void on_saved(struct worker *w, void *ctx, bool ok)
 {
     struct asked *a = ctx;
     a->status = "OK";
-    if (!ok) a->error = "ERR nothing was saved: the log file says why";
+    if (!ok) a->error = "ERR nothing was saved: the server log says why";
     worker_answer(w, a->ask);
 }
 

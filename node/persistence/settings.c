@@ -35,13 +35,13 @@ static bool check_file_name(struct bytes text, const char **error_out)
 
 static bool check_whole_path(struct bytes text, const char **error_out)
 {
-    *error_out = "a path that begins with /: moonctl reads it, too";
+    *error_out = "the path must begin with /, because moonctl reads the file too";
     return text.len == 0 || text.data[0] == '/';
 }
 
 static bool check_live_dir(struct bytes text, const char **error_out)
 {
-    *error_out = "the data directory cannot change while the node runs: its log lies there";
+    *error_out = "the data directory cannot change while the node runs, because it holds the WAL";
     return bytes_equal(text, bytes_of(node.dir)) || bytes_equal(text, bytes_of(config.dir));
 }
 
@@ -58,13 +58,14 @@ static void settle_log(struct buf *why)
     config_text("save", points);
     if (!config.appendonly && points[0] != 0) {
         config.appendonly = config__source_of("appendonly") == FROM_FILE;
-        config__warn("%s (save %s). With save \"\", too, this is not told",
-                     config.appendonly
-                         ? "'appendonly no' is not followed: beside the save points the log keeps "
-                           "the data, so that none is lost"
-                         : "appendonly is no: WHAT WAS CHANGED SINCE THE LAST SAVE POINT IS LOST "
-                           "when this node is killed",
-                     points);
+        config__warn(
+            "%s (save %s). To run without persistence and without this warning, also set save \"\"",
+            config.appendonly
+                ? "'appendonly no' is not followed: the WAL stays on, so that writes between save "
+                  "points are not lost"
+                : "appendonly is no: WHAT WAS CHANGED SINCE THE LAST SAVE POINT IS LOST "
+                  "when this node is killed",
+            points);
     }
 }
 
@@ -99,7 +100,7 @@ static const struct directive rows[] = {
     U32("auto-aof-rewrite-percentage", checkpoint_opts.percentage, "100", 0, INT32_MAX, LIVE),
     SIZE("auto-aof-rewrite-min-size", checkpoint_opts.min_bytes, "67108864", 0, INT64_MAX, LIVE),
     U32("log-retention", checkpoint_opts.retention_s, "0", 0, INT32_MAX, LIVE),
-    FLAG("aof-load-truncated", "yes", TOLD("a torn tail is cut and told, damage refuses to start")),
+    FLAG("aof-load-truncated", "yes", TOLD("a torn tail is always cut off with a warning, and a damaged WAL always prevents the start")),
     FLAG("aof-use-rdb-preamble", "yes", NONE),
     FLAG("aof-timestamp-enabled", "no", NONE),
     FLAG("aof-rewrite-incremental-fsync", "yes", NONE),

@@ -167,7 +167,7 @@ static enum rc open_files(struct copying *k)
 static enum rc read_manifests(struct copying *k)
 {
     enum rc rc = journal__manifest_read(k->io, k->source, "MANIFEST", &k->m, k->why);
-    if (rc == RC_NOTFOUND) buf_addf(k->why, "there is no log in %s", k->c->source);
+    if (rc == RC_NOTFOUND) buf_addf(k->why, "there is no WAL in %s", k->c->source);
     if (rc != RC_OK || k->c->base == NULL) return rc;
     /* Extend the base's manifest with the source's history. */
     struct journal__manifest base = {0}, past = {0};
@@ -175,12 +175,12 @@ static enum rc read_manifests(struct copying *k)
     if (rc == RC_NOTFOUND) rc = RC_OK;
     if (rc == RC_OK) rc = journal__manifest_extend(&past, &k->m);
     if (rc == RC_OK) rc = journal__manifest_read(k->io, k->base, "SOURCE", &base, k->why);
-    if (rc == RC_NOTFOUND) buf_addf(k->why, "%s is no backup", k->c->base);
+    if (rc == RC_NOTFOUND) buf_addf(k->why, "%s is not a backup", k->c->base);
     bool other = rc == RC_OK && memcmp(base.node_id, k->m.node_id, sizeof base.node_id) != 0;
     if (other) buf_addf(k->why, "%s is a backup of another node", k->c->base);
     if (rc == RC_OK) rc = other ? RC_INVALID : journal__manifest_extend(&base, &past);
     if (rc == RC_INVALID && !other)
-        buf_addf(k->why, "%s has not kept its log since that backup: take a later one",
+        buf_addf(k->why, "%s has not kept its WAL since that backup: use a later backup",
                  k->c->source);
     journal__manifest_free(&past);
     journal__manifest_free(&k->m);
@@ -198,7 +198,7 @@ static enum rc check_gaps(struct copying *k)
         uint64_t reached =
             follows ? before->name.lsn + journal_file_capacity(before->bytes) : log->start;
         if (f->name.lsn <= reached) continue;
-        buf_addf(k->why, "%s has not kept all of its log since that backup: take a later one",
+        buf_addf(k->why, "%s has not kept all of its WAL since that backup: use a later backup",
                  k->c->source);
         return RC_INVALID;
     }
@@ -235,7 +235,7 @@ static enum rc check_until(struct copying *k)
     if (k->out.from_us <= k->c->until_us) return RC_OK;
     time_t s = k->out.from_us / 1000000 + 1;
     (void)strftime(text, sizeof text, "%Y-%m-%dT%H:%M:%SZ", gmtime_r(&s, &tm));
-    buf_addf(k->why, "it reaches back to %s only: an earlier backup is needed", text);
+    buf_addf(k->why, "the WAL reaches back to %s only: an earlier backup is needed", text);
     return RC_INVALID;
 }
 
@@ -433,7 +433,8 @@ static enum rc run(struct copying *k, const struct journal_opts *opts)
     enum rc rc = RC_AGAIN;
     for (uint32_t i = 0; i < TRIES_MAX && rc == RC_AGAIN; i++)
         rc = plan(k);
-    if (rc == RC_AGAIN) buf_addf(k->why, "checkpoints follow each other too fast");
+    if (rc == RC_AGAIN)
+        buf_addf(k->why, "checkpoints keep replacing the files during the copy: try again");
     if (k->c->target == NULL) return rc;
     if (rc == RC_OK) rc = make_target(k);
     if (rc == RC_OK) rc = copy_files(k, false);

@@ -75,12 +75,12 @@ static enum rc check_frame(struct log_decoder *d, struct journal_frame_head *h)
     if (f.len < FRAME_HEAD_BYTES || !journal_frame_decode(f.data, h))
         return nonsense(d, "no frame");
     if (h->lsn != d->at.lsn || h->generation != d->at.generation || h->log != d->at.log)
-        return nonsense(d, "a frame of another place");
-    if (h->length > f.len - FRAME_HEAD_BYTES) return nonsense(d, "half a frame");
+        return nonsense(d, "a frame from another position");
+    if (h->length > f.len - FRAME_HEAD_BYTES) return nonsense(d, "a truncated frame");
     if (d->at.chain != 0 && journal_frame_crc(d->at.chain, f.data, h->length) != h->crc)
         return nonsense(d, "a frame with a wrong checksum");
     if (((h->flags & FRAME_FIRST) != 0) == d->chained)
-        return nonsense(d, "a frame out of its chain");
+        return nonsense(d, "a frame whose first/last flags do not match the previous frame");
     return RC_OK;
 }
 
@@ -129,9 +129,9 @@ static enum rc take_unit(struct log_decoder *d, struct journal_unit *out)
     struct journal_unit_raw raw;
     uint32_t argc = 0;
     if (journal_unit_decode(d->units.data, d->units.len, &raw) != RC_OK)
-        return nonsense(d, "a unit that is none");
+        return nonsense(d, "a malformed record");
     enum rc rc = journal__args_decode(&d->args, raw.args, &argc);
-    if (rc == RC_CORRUPT) return nonsense(d, "a unit with a broken argument");
+    if (rc == RC_CORRUPT) return nonsense(d, "a record with a malformed argument");
     if (rc != RC_OK) return rc;
     *out = (struct journal_unit){.lsn = d->frame_lsn,
                                  .txid = raw.txid,

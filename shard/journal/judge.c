@@ -200,7 +200,7 @@ enum rc journal__judge(struct journal__walk *w, struct journal__verdict *out)
     search_all(&s);
     struct journal__verdict v = {.torn_bytes = s.written_end - w->lsn};
     if (s.synced > w->lsn)
-        v.proof = "a later frame names it as synced";
+        v.proof = "a later frame shows that it was synced";
     else if (s.closed)
         v.proof = "a clean stop follows it";
     else if (stamped_through(&s))

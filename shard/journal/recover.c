@@ -168,9 +168,8 @@ static enum rc refuse(struct journal_set *set, const struct journal__walk *w, co
     char where[WHERE_BYTES];
     journal__reader_where(&w->r, w->lsn, where, sizeof where);
     buf_addf(why,
-             "the log is damaged: %s: %s (%s). Restore the file from a backup, or cut the log "
-             "there with: "
-             "moonctl data repair %s",
+             "the WAL is damaged: %s: %s (%s). Restore the file from a backup, or cut the WAL "
+             "there with: moonctl data repair %s",
              where, what, proof, set->opts.dir);
     return RC_CORRUPT;
 }
@@ -242,8 +241,9 @@ static enum rc judge_end(struct journal_set *set, struct journal__walk *w,
     enum rc rc = journal__judge(w, &v);
     if (rc != RC_OK) return rc;
     if (nonsense)
-        v = (struct journal__verdict){
-            .damage = true, .proof = "its checksum is right", .torn_bytes = v.torn_bytes};
+        v = (struct journal__verdict){.damage = true,
+                                      .proof = "its checksum is valid but its content is not",
+                                      .torn_bytes = v.torn_bytes};
     if (!v.damage && log->end != JOURNAL_LSN_OPEN) {
         v.damage = true;
         v.proof = "the log of this generation is known to be longer";
@@ -355,7 +355,7 @@ static void give_up_after(struct journal_set *set, uint32_t index)
 {
     struct journal__manifest *m = &set->manifest;
     while (m->count > index + 1) {
-        log_warning("journal", "generation %" PRIu32 " follows the damage and is given up",
+        log_warning("journal", "generation %" PRIu32 " follows the damage and is discarded",
                     m->generations[m->count - 1].number);
         journal__manifest_drop(m, m->count - 1);
     }

@@ -69,7 +69,7 @@ static enum rc stopped(struct journal_replay *r, enum rc rc, struct buf *why)
     if (rc == RC_NOMEM) return rc;
     char where[JOURNAL_PATH_MAX + 64];
     const struct journal__walk *w = &r->walk;
-    const char *what = rc == RC_CLOSED ? "a unit could not be applied" : w->what;
+    const char *what = rc == RC_CLOSED ? "a record could not be applied" : w->what;
     journal__reader_where(&w->r, rc == RC_CLOSED ? w->head.lsn : w->lsn, where, sizeof where);
     buf_addf(why, "replay stopped: %s: %s", where, rc == RC_IO ? "cannot be read" : what);
     return rc == RC_IO ? rc : RC_CORRUPT;

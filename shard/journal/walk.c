@@ -47,10 +47,11 @@ static enum rc nonsense(struct journal__walk *w, const char *what)
 static const char *odd_head(const struct journal__walk *w, const struct journal_frame_head *h)
 {
     bool chained = w->chain_at != JOURNAL_LSN_OPEN;
-    if (((h->flags & FRAME_FIRST) != 0) == chained) return "a frame out of its chain";
+    if (((h->flags & FRAME_FIRST) != 0) == chained)
+        return "a frame whose first/last flags do not match the previous frame";
     if ((h->flags & FRAME_CLOSED) != 0 &&
         (h->flags != (FRAME_FIRST | FRAME_LAST | FRAME_CLOSED) || h->length != 0))
-        return "a closing frame with units";
+        return "a clean-shutdown frame with records";
     if (h->synced > h->lsn || h->cut > h->synced) return "a frame that names a future position";
     return NULL;
 }
@@ -69,7 +70,7 @@ enum rc journal__frame_open(const uint8_t *frame, const struct journal_frame_hea
     enum rc rc = cipher_decrypt(cipher, body->data, h->lsn, bytes_view(frame, FRAME_ABOUT_BYTES),
                                 bytes_view(text, len), text + len, plain->data);
     *what = rc == RC_NOTFOUND ? "encrypted with a key that encryption-key-file does not hold"
-                              : "a frame that its key does not open";
+                              : "a frame that fails decryption";
     if (rc == RC_OK) *what = NULL;
     plain->len = len;
     *body = buf_bytes(plain);
@@ -166,7 +167,7 @@ static enum rc run_unit(struct journal__walk *w, const struct group_run *run,
         .wall_ms = run->hlc_us / 1000,
     };
     enum rc rc = journal__args_decode(&w->args, raw->args, &unit.argc);
-    if (rc == RC_CORRUPT) return nonsense(w, "a unit with a broken argument");
+    if (rc == RC_CORRUPT) return nonsense(w, "a record with a malformed argument");
     if (rc != RC_OK) return rc;
     unit.args = w->args.at;
     return run->each(run->ctx, raw, &unit, group_at) ? RC_OK : RC_CLOSED;
@@ -179,10 +180,11 @@ static enum rc run_units(struct journal__walk *w, const struct group_run *run, c
     for (size_t at = 0; at < n;) {
         struct journal_unit_raw raw;
         enum rc rc = journal_unit_decode(p + at, n - at, &raw);
-        if (rc != RC_OK) return nonsense(w, "a unit that does not end with its frame");
+        if (rc != RC_OK) return nonsense(w, "a record that does not end within its frame");
         bool joined = (raw.flags & UNIT_JOINED) != 0;
-        if (at == 0 && joined) return nonsense(w, "a unit joined to nothing");
-        if (at > 0 && !joined && run->one_group) return nonsense(w, "a chain with a second group");
+        if (at == 0 && joined) return nonsense(w, "a record that continues a missing group");
+        if (at > 0 && !joined && run->one_group)
+            return nonsense(w, "a chain of frames with a second record group");
         if (!joined && !run->one_group) group_at = group_lsn(run, at);
         rc = run_unit(w, run, &raw, group_at);
         if (rc != RC_OK) return rc;
@@ -201,7 +203,7 @@ static enum rc last_group(struct journal__walk *w, size_t *out)
         size_t n = w->head.length - at;
         struct journal_unit_raw raw;
         enum rc rc = journal_unit_decode(p, n, &raw);
-        if (rc == RC_CORRUPT) return nonsense(w, "a unit that is none");
+        if (rc == RC_CORRUPT) return nonsense(w, "a malformed record");
         uint64_t size = 0;
         if (rc == RC_AGAIN) {
             /* This record continues in the next frame. Its flags, after the length, say whether
@@ -228,7 +230,8 @@ static bool chain_add(struct journal__walk *w, const uint8_t *data, size_t len)
 static enum rc chain_begin(struct journal__walk *w, struct group_run *run)
 {
     size_t group = 0;
-    if (w->head.length == 0) return nonsense(w, "a chain that begins empty");
+    if (w->head.length == 0)
+        return nonsense(w, "a chain of frames that begins with an empty frame");
     enum rc rc = last_group(w, &group);
     if (rc == RC_OK) rc = run_units(w, run, w->body, group, 0);
     if (rc != RC_OK) return rc;

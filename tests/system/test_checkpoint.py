@@ -223,7 +223,7 @@ def test_what_is_emptied_or_swapped_meanwhile(tmp_path):
 
 def test_refusals(tmp_path):
     with start_moon(folder=str(tmp_path)) as node, node.client() as c:
-        with pytest.raises(ReplyError, match="no log"):
+        with pytest.raises(ReplyError, match="no WAL"):
             c.call("BGREWRITEAOF")
 
 

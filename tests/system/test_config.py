@@ -476,7 +476,7 @@ def test_protected_settings(level, allowed):
         raw = c.call_raw("CONFIG", "SET", "dir", node.folder)
         assert (raw == b"+OK\r\n") == allowed
         raw = c.call_raw("CONFIG", "SET", "dir", "/")
-        assert (b"its log lies there" if allowed else b"can't set protected config") in raw
+        assert (b"because it holds the WAL" if allowed else b"can't set protected config") in raw
         raw = c.call_raw("CONFIG", "SET", "enable-protected-configs", "yes")
         assert b"can't set immutable config" in raw
 

@@ -474,7 +474,7 @@ def test_a_dump_on_a_full_disk(small_disk):
         size = (data / "dump.rdb").stat().st_size
         raw = c.call_raw("SAVE")
         assert raw.startswith(b"-ERR") and b"nothing was saved" in raw
-        assert "not saved, the last one stays: No space left on device" in node.log_tail()
+        assert "the previous one is kept: No space left on device" in node.log_tail()
         assert c.call("SET", "k0", "more") == b"OK"
         assert (data / "dump.rdb").stat().st_size == size
         assert sorted(os.listdir(data)) == ["dump.rdb", "log", "raft", "stderr.log"]

@@ -151,7 +151,7 @@ def test_refusals(tmp_path, keys):
     for given, why in ((args(tmp_path / "other"), "encrypted with a key that encryption-key-file does not hold"), ([], "encrypted with a key"),
                        (args(tmp_path / "none"), "cannot read .*none: No such file"), (args(tmp_path / "short"), "short, line 1: a key has 64 hex digits"),
                        (args(tmp_path / "long"), "long is no file of keys"), (args(keys), "holds no key"), (["--encryption-at-rest", "aes-256-gcm"], "needs encryption-key-file"),
-                       (args("keys"), "a path that begins with /")):
+                       (args("keys"), "the path must begin with /")):
         with pytest.raises(StartFailed, match=why):
             start_moon(**options, args=given)
     assert os.path.exists(MOONCTL)

@@ -280,13 +280,13 @@ def test_a_log_that_was_cut_off_keeps_what_comes_later(log, tmp_path, tail, word
         assert c.call("DBSIZE") == 1 + sum(key.startswith("0/") for key in held)
 
 
-# ---- what cannot be taken over
+# ---- what cannot be imported
 
 def refusal(folder, **more):
     """The line that says why."""
     with pytest.raises(StartFailed) as refused:
         start_moon(folder=str(folder), appendonly="yes", **more)
-    told = [line for line in str(refused.value).splitlines() if "cannot be taken over" in line]
+    told = [line for line in str(refused.value).splitlines() if "cannot be imported" in line]
     assert told and "move it away" in told[-1], refused.value
     return told[-1]
 

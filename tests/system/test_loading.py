@@ -238,7 +238,7 @@ def test_a_large_log_is_left_at_once_while_it_is_checked(tmp_path):
             server.signal(signal.SIGTERM)
             assert watch.seconds_to_end(server.process) < 1
             assert server.process.returncode == 0
-            stopped_early += "received while the data is loaded" in server.log_tail()
+            stopped_early += "received while loading the data" in server.log_tail()
         finally:
             server.kill()
         if "Ready" not in server.log_tail():

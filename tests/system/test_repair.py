@@ -141,7 +141,7 @@ def test_later_generations_are_set_aside(tmp_path):
     damage(folder, b"key:0200")
     assert "is damaged" in refusal(folder, shards=2)
     code, out, _ = run(MOONCTL, "data", "repair", folder, "--dry-run")
-    assert code == 0 and "is given up" in out, out
+    assert code == 0 and "is discarded" in out, out
     assert run(MOONCTL, "data", "repair", folder, "--yes")[0] == 0
     assert glob.glob(os.path.join(folder, "log", "dropped-log-*"))
     with start_moon(shards=2, folder=folder, appendonly="yes") as moon:

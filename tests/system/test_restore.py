@@ -454,7 +454,7 @@ def test_pitr_refuses_moments_before_the_node_had_the_data(tmp_path):
         for i, node in enumerate((late, follower)):
             soon(lambda node=node: "any moment from" in ctl("pitr", "list", "-p", node.port)[1])
             code, _, err = ctl("pitr", "restore", before, tmp_path / "none", "-p", node.port)
-            assert code == 5 and "got its data from another" in err
+            assert code == 5 and "copied its data from another" in err
             done("pitr", "restore", now(), tmp_path / str(i), "-p", node.port)
             with start_moon(folder=str(tmp_path / str(i)), appendonly="yes") as reader, reader.client() as r:
                 assert r.call("GET", "a") == b"precious"
@@ -472,7 +472,7 @@ def test_a_recovery_target_counts_once(shards, tmp_path):
         moment = now()
         c.call("MSET", "late", 1, "{a}6", 6)
         source = soon(lambda: [e["source"] for e in map(json.loads, c.call("CDC.READ", "*", 0)[1:]) if e["after"]["key"] == "{a}2"])[0]
-    for setting, value, text in (("lsn", 10**9, "no change"), ("time", "2999-01-01T00:00:00Z", "not come yet"), ("time", "yesterday", "a time such as")):
+    for setting, value, text in (("lsn", 10**9, "no change"), ("time", "2999-01-01T00:00:00Z", "in the future"), ("time", "yesterday", "a time such as")):
         with pytest.raises(StartFailed, match=text), started(f"--recovery-target-{setting}", value):
             pass
     with started("--recovery-target-time", moment) as c:

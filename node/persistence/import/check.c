@@ -21,8 +21,8 @@ static bool fits(struct rdb_file *f)
 {
     if (f->db < config.databases) return true;
     return rdb_fail_at(f->in, f->key_offset, RC_UNSUPPORTED,
-                       "a key in database %u, but there are %u: set databases %u", f->db,
-                       config.databases, f->db + 1);
+                       "a key is in database %u, but this node has only %u: set databases %u",
+                       f->db, config.databases, f->db + 1);
 }
 
 static bool one_database(struct rdb_file *f)
@@ -87,11 +87,11 @@ enum rc import__check_keys(struct import_check *c, const char *path, uint64_t *e
 
 static void tell_cut(const struct import_file *f, uint64_t end, uint64_t size, bool in_multi)
 {
-    log_warning("import",
-                "%s ends in the middle of a %s: its last %llu bytes, from offset %llu on, "
-                "never counted and are left out",
-                f->path, in_multi ? "transaction (MULTI)" : "command",
-                (unsigned long long)(size - end), (unsigned long long)end);
+    log_warning(
+        "import",
+        "%s ends in the middle of a %s: its last %llu bytes, from offset %llu on, are left out",
+        f->path, in_multi ? "transaction (MULTI)" : "command", (unsigned long long)(size - end),
+        (unsigned long long)end);
 }
 
 /* Decides whether a file's truncated end is acceptable. Only the last file may be truncated; an

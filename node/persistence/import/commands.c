@@ -43,7 +43,7 @@ enum rc import__next_command(struct import_file *f, struct arena *args, struct r
     enum rc rc = skip_notes(in);
     if (rc != RC_OK) return rc;
     if (*in->at != '*') {
-        (void)rdb_fail(in, RC_CORRUPT, "a command is to begin here with '*', not with 0x%02x",
+        (void)rdb_fail(in, RC_CORRUPT, "expected '*' at the start of a command, but found 0x%02x",
                        *in->at);
         return RC_CORRUPT;
     }
@@ -125,8 +125,8 @@ bool import__can_run(struct rdb_in *in, uint64_t at, const struct resp_request *
     if (is_passed(r->argv[0]) || bytes_is(r->argv[0], "select")) return true;
     const struct cmd_spec *spec = commands_find_call(r->argv, r->argc);
     if (spec == NULL) spec = import_find_internal(r->argv[0]);
-    if (spec == NULL) return refuse(in, at, r, "a command that is not there yet");
-    if (spec->run == NULL) return refuse(in, at, r, "no command that changes data");
+    if (spec == NULL) return refuse(in, at, r, "Moon does not have this command");
+    if (spec->run == NULL) return refuse(in, at, r, "this is not a write command");
     if (!spec_fits_arity(spec, r->argc)) return refuse(in, at, r, "wrong number of arguments");
     *out = spec;
     return true;

@@ -56,7 +56,8 @@ static enum rc put(struct build *b, const struct db_key *key, struct record *r)
     if (rc == RC_OK) return RC_OK;
     if (rc != RC_NOMEM) record_free(r);
     if (rc != RC_CLOSED)
-        (void)rdb_fail_at(&b->file.in, f->key_offset, rc, "a key cannot be kept: %s", rc_text(rc));
+        (void)rdb_fail_at(&b->file.in, f->key_offset, rc, "a key cannot be stored: %s",
+                          rc_text(rc));
     return rc;
 }
 

@@ -70,7 +70,7 @@ static enum rc take_line(struct names *n, const struct resp_request *line, const
     bool known = bytes_is(type, "b") || bytes_is(type, "i") || bytes_is(type, "h");
     if (name.len == 0 || !known || memchr(name.data, '/', name.len) != NULL ||
         name.len + strlen(dir) + 2 > IMPORT_PATH_MAX) {
-        buf_addf(why, "%s: a line names no file and its type", manifest);
+        buf_addf(why, "%s: a line lacks a valid file name or type", manifest);
         return RC_CORRUPT;
     }
     if (bytes_is(type, "h")) return RC_OK;
@@ -101,7 +101,7 @@ static enum rc read_manifest(struct io *io, const char *dir, const char *manifes
         size_t left = (size_t)(f.in.end - f.in.at);
         if (*f.in.at == '*' ||
             resp_parse(&parser, &limits, &args, f.in.at, left, &line) != RESP_DONE) {
-            buf_addf(why, "%s, at offset %llu: no line of a manifest", manifest,
+            buf_addf(why, "%s, at offset %llu: this is not a valid manifest line", manifest,
                      (unsigned long long)rdb_offset(&f.in));
             rc = RC_CORRUPT;
             break;

@@ -30,7 +30,7 @@ void import_drop_part(struct io *io)
 {
     had_data = journal_has_checkpoint(node.journal_set);
     if (import__state(io) != IMPORT_CUT) return;
-    log_notice("import", "the data of redis-server was not taken over to its end: once more");
+    log_notice("import", "the import of redis-server's data was interrupted: starting it again");
     journal_set_forget(node.journal_set);
 }
 
@@ -51,7 +51,7 @@ static bool look(struct io *io, const sigset_t *signals, bool *found_out)
     enum rc rc = import__look(io, load_watch, &w, found_out, &why);
     if (rc != RC_OK && rc != RC_CLOSED) {
         buf_addf(&why, ". Nothing was changed. To start without this data, move it away");
-        say("the data of redis-server in this directory cannot be taken over", rc, &why);
+        say("the data of redis-server in this directory cannot be imported", rc, &why);
     }
     buf_free(&why);
     return rc == RC_OK;
@@ -62,7 +62,7 @@ static bool mark(struct io *io, enum rc (*how)(struct io *io, struct buf *why))
     struct buf why;
     buf_init(&why, MEM_NODE);
     enum rc rc = how(io, &why);
-    if (rc != RC_OK) say("cannot note how far the data of redis-server is read", rc, &why);
+    if (rc != RC_OK) say("cannot record the progress of the import in log/IMPORT", rc, &why);
     buf_free(&why);
     return rc == RC_OK;
 }
@@ -134,7 +134,7 @@ static bool take(struct worker *w, enum rc (*part)(struct worker *w, struct buf 
     shard_pass_begin(&w->shard);
     enum rc rc = part(w, &why);
     if (rc != RC_OK && rc != RC_CLOSED)
-        say("the data of redis-server cannot be taken over", rc, &why);
+        say("the data of redis-server cannot be imported", rc, &why);
     buf_free(&why);
     return rc == RC_OK;
 }

@@ -150,7 +150,7 @@ static void apply_unit(struct shard *s, uint32_t flow, const struct journal_unit
     if (likely(rest.len == 0 && u.db == 0))
         run_unit(s, &u);
     else
-        damage("a malformed unit", &(struct buf){.len = 0});
+        damage("a malformed record", &(struct buf){.len = 0});
 }
 
 /* Returns true if the repair's snapshot already includes this record's effect. */
@@ -252,7 +252,7 @@ static bool apply_batch(struct flow_worker *fw, uint32_t flow)
     if (r->block->type == FLOW_SNAPSHOT && load_strings(s, r)) return true;
     for (size_t at = r->at; count < BATCH_GROUPS && at < r->block->bytes.len; count++) {
         if (!scan(r, at, flow, &groups[count])) {
-            damage("a malformed unit", &(struct buf){.len = 0});
+            damage("a malformed record", &(struct buf){.len = 0});
             return false;
         }
         if (is_for_all(r, &groups[count])) break;
@@ -320,7 +320,7 @@ static bool may_apply(struct flow_worker *fw)
     struct shard *s = &fw->worker->shard;
     if (damaged) return false;
     if (atomic_load(&node.shared.refusing) != 0) {
-        flow__replica_fail("this node's log cannot be written");
+        flow__replica_fail("this node's WAL cannot be written");
         return false;
     }
     bool may = sched_is_empty(&s->sched) && (s->journal == NULL || !journal_behind(s->journal));

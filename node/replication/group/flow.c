@@ -216,7 +216,8 @@ static void while_paused(struct worker *w)
     bool leave = diverged || !same_term(&flows.orders, &next_orders);
     bool idle = flow__replica_paused(leave);
     if (idle && atomic_exchange(&diverged, false)) {
-        log_notice("flow", "this node's data has left its primary's stream");
+        log_notice("flow", "this node's data has diverged from its primary's replication stream, "
+                           "so it needs a full sync");
         flow__place(NULL, atomic_exchange(&damaged, false) || flows.loading);
     }
     if ((idle || !leave) && next_orders.serial != flows.orders.serial) take_orders(w);

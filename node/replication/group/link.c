@@ -24,7 +24,7 @@ static bool on_plain(void *ctx, struct bytes text)
 {
     struct flow_link *l = ctx;
     if (l->in.len > IN_BYTES_MAX && l->notify == NULL)
-        l->broken = "the other end sends what nobody asked for";
+        l->broken = "the other end sends too much unrequested data";
     if (l->broken == NULL) buf_add_bytes(&l->in, text);
     return l->broken == NULL;
 }
@@ -110,7 +110,7 @@ bool flow_link_next(struct flow_link *l, struct flow_message *out)
     if (l->heard_ms == 0 || l->paused) l->heard_ms = now_ms;
     if (now_ms > l->heard_ms + FLOW_SILENCE_MS) l->broken = "the other end is silent";
     if (flow_link_busy(l) && now_ms > l->send_ms + SEND_MS_MAX)
-        l->broken = "the other end takes nothing";
+        l->broken = "the other end has stopped reading";
     if (l->in.len == 0) return false;
     const char *why = NULL;
     struct bytes rest = bytes_view(l->in.data + l->taken, l->in.len - l->taken);

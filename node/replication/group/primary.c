@@ -262,7 +262,7 @@ static void log_refusal(struct flow_worker *fw, struct topo_id from, const char 
 void flow__primary_accept(struct flow_worker *fw, struct flow_link *link, struct topo_id from)
 {
     assert(worker_is_self(fw->worker));
-    static const char stranger[] = "it is no replica of this node";
+    static const char stranger[] = "it is not a replica of this node";
     struct flow_feed *feed = find_feed(from);
     if (feed == NULL) {
         log_refusal(fw, from, stranger);
@@ -298,7 +298,7 @@ static const char *on_ack(struct flow_lane *lane, const struct flow_ack *ack)
 {
     assert(lane->stage == LANE_STREAMS && lane->applied <= lane->sent);
     if (lane->snapshot_due || ack->applied > lane->sent || ack->applied < lane->applied)
-        return "it acknowledges what it was not sent";
+        return "it acknowledged data that it was not sent";
     lane->keep = ack->applied;
     lane->applied = ack->applied;
     if (lane->durable != ack->durable) lane->durable = ack->durable;
@@ -352,7 +352,7 @@ static void read_lane(struct flow_worker *fw, struct flow_feed *feed)
     while (why == NULL && flow_link_next(lane->link, &m))
         why = on_message(fw, feed, &m);
     if (why == NULL) why = lane->link->broken;
-    if (why == NULL && lane->snapshot_due && dump_is_last()) why = "the primary stops";
+    if (why == NULL && lane->snapshot_due && dump_is_last()) why = "the primary is shutting down";
     if (why == NULL) return;
     if (lane->stage != LANE_STREAMS) log_refusal(fw, feed->who.node, why);
     flow__lane_drop(fw, feed, why);

@@ -183,7 +183,8 @@ enum rc apply_unit(struct worker *w, struct journal_unit u)
     if (alone) cross_tx_end(&w->cross);
     if (rc != RC_OK) {
         buf_addf(&why, " (%s)", rc_text(rc));
-        rc = refuse(w, rc == RC_NOMEM ? rc : RC_INVALID, BYTES_LIT("a unit"), buf_bytes(&why));
+        rc =
+            refuse(w, rc == RC_NOMEM ? rc : RC_INVALID, BYTES_LIT("a WAL record"), buf_bytes(&why));
     }
     buf_free(&why);
     return rc;
@@ -219,7 +220,7 @@ enum rc apply_encoded_unit(struct worker *w, struct bytes encoded)
                              .engine = raw.engine};
     enum rc rc = whole && raw.args.len == 0 && is_well_formed(&w->shard, &u)
                      ? apply_unit(w, u)
-                     : refuse(w, RC_INVALID, BYTES_LIT("a unit"), BYTES_LIT("it is damaged"));
+                     : refuse(w, RC_INVALID, BYTES_LIT("a WAL record"), BYTES_LIT("it is damaged"));
     buf_free(&args);
     return rc;
 }

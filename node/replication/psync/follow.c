@@ -129,7 +129,9 @@ void follow_start(const char *host, uint32_t port, bool failover)
         return;
     }
     atomic_fetch_sub(&threads, 1);
-    log_warning("replication", "no thread for the link (%s): send REPLICAOF NO ONE, then try again",
+    log_warning("replication",
+                "cannot start the thread for the link to the primary (%s): send REPLICAOF NO ONE, "
+                "then try again",
                 strerror(err));
 }
 

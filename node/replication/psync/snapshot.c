@@ -176,7 +176,7 @@ static void on_end(bool whole)
     assert(snapshot.runs && !snapshot.whole);
     snapshot.runs = false;
     snapshot.whole = whole;
-    tell_readers(whole ? NULL : "the snapshot was given up");
+    tell_readers(whole ? NULL : "the snapshot was cancelled");
     snapshot_trim();
     backlog_unlock();
 }

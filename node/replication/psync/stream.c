@@ -100,7 +100,9 @@ static enum job_result run_steps(struct worker *w, struct upstream *u, void *arg
     u->offset = backlog.ring.end;
     if (lost) backlog_restart(NULL, 0);
     backlog_unlock();
-    if (lost) (void)upstream_fail(u, "a write found no memory or no log, so a full sync is needed");
+    if (lost)
+        (void)upstream_fail(
+            u, "a write failed for lack of memory or a writable WAL, so a full sync is needed");
     return lost || r->done == count ? JOB_DONE : JOB_MORE;
 }
 
