@@ -1,9 +1,9 @@
 /* node/persistence/checkpoint.c: runs a checkpoint in three steps.
  *
  * 1. Worker 0 pauses all shards (saving.h), notes each log's position and starts each shard's
- * scan.
+ *    scan.
  * 2. Every shard writes its keys while it keeps serving (shard/snapshot/checkpoint.h). The last
- * one to finish starts a thread.
+ *    one to finish starts a thread.
  * 3. That thread, which may block on the disk, commits the checkpoint and deletes older files.
  *
  * A checkpoint that fails or is interrupted by shutdown leaves the WAL unchanged. */

@@ -2,7 +2,7 @@
  *
  * 1. Worker 0 pauses all shards (saving.h) and starts each shard's scan.
  * 2. The shards append encoded pieces to a queue. A background thread writes them to a temporary
- * file or a sink.
+ *    file or a sink.
  * 3. After the last piece, that thread syncs the file and renames it over the previous dump.
  *
  * A dump that fails, is cancelled or is interrupted by shutdown leaves the previous one
