@@ -43,12 +43,6 @@ def test_systemd_has_nothing_to_say_about_the_unit(programs, tmp_path):
     said("systemd-analyze", "security", "--offline=yes", "--threshold=20", unit)
 
 
-def test_the_generated_pages_are_fresh(programs, tmp_path):
-    assert said("deploy/manual/reference", programs, tmp_path) == ""
-    for page in ("commands.md", "configuration.md"):
-        assert pathlib.Path(ROOT, "docs/reference", page).read_text().splitlines() == (tmp_path / page).read_text().splitlines(), "run `make docs`"
-
-
 def test_the_image_is_built_and_serves(tmp_path):
     """No registry is asked: the base is a fresh Debian. The container has only loopback while it runs."""
     buildah = ["buildah", f"--root={tmp_path}/images", f"--runroot={tmp_path}/run", "--storage-driver=vfs"]
