@@ -9,7 +9,7 @@ latency, memory per key, and whether the targets are met. Needs nothing but pyth
 Servers: MOON_BIN, MOON_REFERENCE_BIN (default: build/release/moon, redis-server); of several references, with
 colons between, the best counts in each row. Generator: MOONCTL_BIN.
 Exit 1 if a row could not be measured, with --check also if a target was missed.
-How to read the numbers: docs/reference/benchmarks.md.
+README.md explains the columns. The figures of the manual come from page.py.
 """
 import argparse
 import json
@@ -30,7 +30,7 @@ ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)
 SETTLE_SECONDS = 0.2  # background freeing and rehashing of what was just flushed or loaded
 
 
-def parse_options():
+def parse_options(args=None):
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", default="", metavar="A,B", help="rows whose names contain one of these; 'memory' for these rows")
     parser.add_argument("--list", action="store_true", help="the rows and their targets")
@@ -43,10 +43,10 @@ def parse_options():
     parser.add_argument("--self-check", action="store_true", help="the reference on both sides: ratios must be 1")
     parser.add_argument("--io", default="auto", choices=("auto", "uring", "epoll"), help="of Moon")
     parser.add_argument("--cores", default="", metavar="S,G", help="CPUs of server and generator (0,1)")
-    parser.add_argument("--markdown", metavar="FILE", help="write the tables for docs/reference/benchmarks.md")
+    parser.add_argument("--markdown", metavar="FILE", help="also write the tables as Markdown")
     parser.add_argument("--json", metavar="FILE", help="write every run as moonctl reported it")
     parser.add_argument("--check", action="store_true", help="exit 1 also when a target was missed")
-    options = parser.parse_args()
+    options = parser.parse_args(args)
     if options.quick:
         options.pairs, options.seconds, options.warmup, options.keys = 3, 0.5, 0.1, KEYS // 5
     return options
@@ -57,9 +57,9 @@ def chosen(name, wanted):
 
 
 class Bench:
-    def __init__(self, options):
+    def __init__(self, options, references=None):
         self.options = options
-        self.references = find_references(ROOT)
+        self.references = references or find_references(ROOT)
         own, self.moonctl = binaries()
         self.moon = self.references[0] if options.self_check else own
         self.cores = self.pick_cores()
@@ -77,7 +77,7 @@ class Bench:
     # ---- servers
 
     def moon_server(self, name, shards, arguments):
-        own = [] if self.options.self_check else ["--shards", str(shards), "--io", self.options.io]
+        own = [] if self.options.self_check else ["--shards", str(shards), "--io", self.options.io, "--admin-port", "0"]
         cpus = {self.cores[0]} if shards == 1 else set(sorted(os.sched_getaffinity(0))[:shards])
         return Server(name, self.moon, f"{ROOT}/build/bench/{name}", cpus, [*own, *arguments])
 
@@ -160,13 +160,18 @@ class Bench:
         run["spin_share"] = (server.spin_us() - spin_us) / (server.cpu_us() - cpu_us)
         return run
 
-    def run_row(self, row):
+    def rounds_of(self, row):
+        """For each round, the run of each server."""
         self.start_pair(row)
         rounds = []
         rate = self.half_rate(row) if row.half_rate else 0
         for i in range(self.options.pairs):
             order = self.servers if i % 2 == 0 else self.servers[::-1]  # A B, B A, …: a drift hits both alike
             rounds.append({server: self.run_side(server, row, rate) for server in order})
+        return rounds
+
+    def run_row(self, row):
+        rounds = self.rounds_of(row)
         results = [report.RowResult(row, [(runs[self.servers[0]], runs[peer]) for runs in rounds]) for peer in self.servers[1:]]
         return (min if row.metric == "throughput" else max)(results, key=lambda result: median(result.ratios))
 
@@ -205,7 +210,8 @@ class Bench:
                 s.close()
             server.stop()
 
-    def memory_row(self, row):
+    def bytes_per_item(self, row):
+        """Of Moon, then of each reference."""
         figures = []
         for server in (self.moon_server("moon", 1, PERSISTENCE["off"]), *self.reference_servers(PERSISTENCE["off"])):
             if row.conns:
@@ -216,7 +222,11 @@ class Bench:
             if row.base:
                 grown -= self.rss_after(server, row.base, count)
             figures.append(grown / count)
-        return row.name, figures[0], min(figures[1:]), row.target
+        return figures
+
+    def memory_row(self, row):
+        ours, *theirs = self.bytes_per_item(row)
+        return row.name, ours, min(theirs), row.target
 
 
 def measure(bench, options, skipped, runs):

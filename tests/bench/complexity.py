@@ -4,7 +4,7 @@
     MOON_REFERENCE_BIN=… tests/bench/complexity.py [--sizes 1000 1000000] [--only WORD …] [--json FILE]
 
 The commands come from COMMAND, their recipes from complexity.txt. Exit 1 if a command has no recipe, fails, or grows faster than in
-the reference. Words: docs/reference/benchmarks.md, "Complexity".
+the reference. README.md says when it fails.
 """
 import argparse
 import json

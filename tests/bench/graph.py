@@ -12,20 +12,19 @@ import statistics
 import sys
 import tempfile
 
-from search import Side, get_p99, show
+from search import Side, get_p99, print_row
 from servers import Failed, Server, binaries
 
 KEY, DEGREE, BATCH = "bench:graph", 10, 1000
 START = "MATCH (a:Person {id: $a})"
-# The statement, and the most that it may cost as a share of the peer's.
 READS = {
-    "1 hop": (f"{START}-[:KNOWS]->(b) RETURN b.name", 1 / 3),
-    "2 hops": (f"{START}-[:KNOWS]->()-[:KNOWS]->(c) RETURN count(DISTINCT c)", 1 / 3),
+    "1 hop": f"{START}-[:KNOWS]->(b) RETURN b.name",
+    "2 hops": f"{START}-[:KNOWS]->()-[:KNOWS]->(c) RETURN count(DISTINCT c)",
 }
 WRITES = {
-    "create a node": ("CREATE (:Person {id: -1 - $a, name: 'new'})", 0.1),
-    "create an edge": (f"{START}, (b:Person {{id: $b}}) CREATE (a)-[:LIKES]->(b)", 0.1),
-    "set a property": (f"{START} SET a.age = $b", 0.1),
+    "create a node": "CREATE (:Person {id: -1 - $a, name: 'new'})",
+    "create an edge": f"{START}, (b:Person {{id: $b}}) CREATE (a)-[:LIKES]->(b)",
+    "set a property": f"{START} SET a.age = $b",
 }
 RUNAWAY = "MATCH (a), (b), (c) WHERE a.age + b.age + c.age < 0 RETURN count(*)"
 
@@ -40,8 +39,9 @@ def batches(text, rows):
 
 
 class Bench:
-    def __init__(self, sides, nodes, rounds):
+    def __init__(self, sides, nodes, rounds, show=print_row):
         self.sides, self.nodes, self.rounds, self.rng = sides, nodes, rounds, random.Random(1)
+        self.show = show
 
     def pairs(self, count=320):
         return [self.rng.sample(range(self.nodes), 2) for _ in range(count)]
@@ -54,35 +54,37 @@ class Bench:
         pairs = [list(pair) for pair in dict.fromkeys(map(tuple, self.pairs(self.nodes * DEGREE)))]
         edges = batches("MATCH (a:Person {id: r[0]}), (b:Person {id: r[1]}) CREATE (a)-[:KNOWS]->(b)", pairs)
         for name, commands in (("nodes", people), ("edges", edges)):
-            show(f"UNWIND of {BATCH:,} {name}", *(side.run(commands, 1) for side in self.sides), 1 / 1.5)
+            self.show(f"UNWIND of {BATCH:,} {name}", *(side.run(commands, 1) for side in self.sides))
         for side in self.sides:
             side.rest()
-        show(f"bytes of a node with {DEGREE} edges", *((side.info("used_memory") - b) / self.nodes for side, b in zip(self.sides, before)), 1)
+        self.show(f"bytes per node with {DEGREE} edges", *((side.info("used_memory") - b) / self.nodes for side, b in zip(self.sides, before)))
 
-    def compare(self, name, text, bound, native=None):
+    def compare(self, name, text, native=None):
         def costs(depth):
             pairs = self.pairs()
             theirs = [query(text, a=a, b=b) for a, b in pairs]
             return self.sides[0].run([native(a) for a, _ in pairs] if native else theirs, depth), self.sides[1].run(theirs, depth)
 
         piped, single = ([statistics.median(column) for column in zip(*(costs(depth) for _ in range(self.rounds)))] for depth in (16, 1))
-        show(name, *piped, bound, f"one at a time {single[0]:.0f} and {single[1]:.0f}")
+        self.show(name, *piped, f"one at a time {single[0]:.0f} and {single[1]:.0f}")
 
     def run(self):
         self.load()
-        for name, (text, bound) in READS.items():
+        for name, text in READS.items():
             commands = [query(text, a=a) for a, _ in self.pairs(20)]
             ours, theirs = ([sorted(reply[1]) for reply in side.client.pipeline(commands)] for side in self.sides)
             if ours != theirs:
                 raise Failed(f"{name}: the servers answer differently")
-            self.compare(name, text, bound)
-        self.compare("GRAPH.NEIGHBORS, beside a query by id", "MATCH (a)-[e:KNOWS]->(b) WHERE id(a) = $a RETURN e, b", 0.2,
+            self.compare(name, text)
+        self.compare("GRAPH.NEIGHBORS, versus a query by id", "MATCH (a)-[e:KNOWS]->(b) WHERE id(a) = $a RETURN e, b",
                      lambda a: ("GRAPH.NEIGHBORS", KEY, a, "TYPE", "KNOWS", "DIRECTION", "OUT"))
-        for name, (text, bound) in WRITES.items():
-            self.compare(name, text, bound)
+        for name, text in WRITES.items():
+            self.compare(name, text)
+
+    def latency(self):
         rounds = [[get_p99(side, q) for side in self.sides for q in (None, (*query(RUNAWAY), "TIMEOUT", 200))] for _ in range(self.rounds)]
         idle, ours, their_idle, theirs = map(statistics.median, zip(*rounds))
-        show("GET p99 beside a runaway query", ours, theirs, None, f"idle {idle:.0f} and {their_idle:.0f}; {ours / idle:.1f} times idle")
+        self.show("GET p99 beside a runaway query", ours, theirs, f"idle {idle:.0f} and {their_idle:.0f}; {ours / idle:.1f} times idle")
 
 
 def main():
@@ -95,10 +97,12 @@ def main():
         parser.error("name the port of FalkorDB: --peer or MOON_GRAPH_PEER")
     peer = Side("FalkorDB", options.peer)
     with tempfile.TemporaryDirectory(prefix="moon-graph-") as folder:
-        server = Server("moon", binaries()[0], f"{folder}/moon", os.sched_getaffinity(0), ["--shards", "1", "--appendonly", "no"]).start()
+        server = Server("moon", binaries()[0], f"{folder}/moon", os.sched_getaffinity(0), ["--shards", "1", "--appendonly", "no", "--admin-port", "0"]).start()
         try:
-            print("| µs, or bytes | Moon | FalkorDB | ratio | target | |\n|---|---|---|---|---|---|")
-            Bench([Side("Moon", server.port), peer], options.nodes, options.rounds).run()
+            print("| µs, or bytes | Moon | FalkorDB | ratio | |\n|---|---|---|---|---|")
+            bench = Bench([Side("Moon", server.port), peer], options.nodes, options.rounds)
+            bench.run()
+            bench.latency()
         finally:
             server.stop()
             peer.client.call("DEL", KEY)

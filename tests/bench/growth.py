@@ -5,7 +5,7 @@ written again, where nothing grows. One shard measures the CPU time of each pass
     tests/bench/growth.py [--keys 20m] [--tag-keys 5m] [--connections 4] [--json FILE]
 
 Exit 1 if growth adds more than --limit-us (200) to a pass: to the longest of any step beyond the longest
-without growth, or to the 99.9th percentile of the median step. Words: docs/reference/benchmarks.md, "Growth".
+without growth, or to the 99.9th percentile of the median step.
 """
 import argparse
 import json

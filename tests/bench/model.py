@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A model of what more cores give than this machine has. No measurement of them: docs/reference/benchmarks.md.
+"""A model of what more cores give than this machine has. It measures none of them: README.md says what it assumes.
 
     tests/bench/model.py [--shards 16,64] [--batches 2000]
 

@@ -1,4 +1,4 @@
-"""Tables: lines for a terminal as rows come in, Markdown for docs/reference/benchmarks.md at the end."""
+"""Tables: lines for a terminal as rows come in, Markdown at the end."""
 import os
 import platform
 import subprocess

@@ -1,7 +1,7 @@
 """What is measured: rows of the table, data sets they need, and their targets.
 
-Targets are ratios of server CPU per command, ours to the reference's, as docs/reference/benchmarks.md states
-them; a row with metric "throughput" compares requests per second instead (at least the target)."""
+Targets are ratios of server CPU per command, ours to the reference's, for those who tune the code;
+a row with metric "throughput" compares requests per second instead (at least the target)."""
 from dataclasses import dataclass
 
 KEYS = 1_000_000

@@ -37,24 +37,28 @@ COSTS_KEY = "bench:costs"
 
 
 class Corpus:
-    def __init__(self, folder):
+    def __init__(self, folder, docs_max=None, vectors_max=None):
         folder = pathlib.Path(folder)
         with gzip.open(folder / "docs.jsonl.gz") as f:
-            self.docs = [json.loads(line) for line in f]
+            self.docs = [json.loads(line) for line in itertools.islice(f, docs_max)]
         self.typed = (folder / "queries.txt").read_text(encoding="utf-8").splitlines()
         self.vectors, self.queries = (folder / "vectors-384.f16").read_bytes(), (folder / "queries-384.f16").read_bytes()
         self.truth = array.array("i", (folder / "truth-100.i32").read_bytes())
-        self.count = len(self.vectors) // (2 * DIM)
+        self.count = min(len(self.vectors) // (2 * DIM), vectors_max or math.inf)
+
+    def nearest(self, query):
+        """Its K nearest among the rows in use; fewer if the known 100 do not hold so many of those."""
+        return [doc for doc in self.truth[100 * query:100 * query + 100] if doc < self.count][:K]
 
     def cosine(self, query, doc):
         a, b = row_of(self.queries, query), row_of(self.vectors, doc)
         return sum(map(operator.mul, a, b)) / math.hypot(*a) / math.hypot(*b)
 
     def recall(self, found, truth):
-        """By distance: a document as near as the last true one is a hit."""
-        hits = sum(doc in true or self.cosine(q, doc) >= self.cosine(q, true[-1]) - 1e-6
-                   for q, (docs, true) in enumerate(zip(found, truth)) for doc in docs)
-        return hits / sum(map(len, truth))
+        """By distance: a document as near as the last true one is a hit. Queries whose truth is incomplete do not count."""
+        known = [(q, docs, true) for q, (docs, true) in enumerate(zip(found, truth)) if len(true) == K or len(true) >= len(docs) > 0]
+        hits = sum(doc in true or self.cosine(q, doc) >= self.cosine(q, true[-1]) - 1e-6 for q, docs, true in known for doc in docs)
+        return hits / sum(len(true) for _, _, true in known)
 
 
 def row_of(rows, i):
@@ -152,15 +156,13 @@ def text_queries(corpus):
     }
 
 
-def show(name, ours, theirs, bound, note=""):
-    ratio = ours / theirs
-    verdict = "" if bound is None else f"{bound:.2f} {'met' if ratio <= bound else 'MISSED'}"
-    print(f"| {name} | {ours:,.0f} | {theirs:,.0f} | {ratio:.2f} | {verdict} | {note} |", flush=True)
+def print_row(name, ours, theirs, note=""):
+    print(f"| {name} | {ours:,.0f} | {theirs:,.0f} | {ours / theirs:.2f} | {note} |", flush=True)
 
 
 class Bench:
-    def __init__(self, corpus, moon, peer, rounds):
-        self.corpus, self.moon, self.peer, self.rounds = corpus, moon, peer, rounds
+    def __init__(self, corpus, moon, peer, rounds, show=print_row):
+        self.corpus, self.moon, self.peer, self.rounds, self.show = corpus, moon, peer, rounds, show
         self.blobs = [blob_of(corpus.queries, q) for q in range(500)]
 
     def in_turns(self, *runs):
@@ -174,17 +176,17 @@ class Bench:
     def text(self):
         ours, theirs = self.load_both("texts", text_commands)
         count = len(self.corpus.docs)
-        show("ingest of a text", ours[0] / count, theirs[0] / count, None)
-        show("bytes of a text, with its hash", ours[1] / count, theirs[1] / count, None)
+        self.show("indexing a text", ours[0] / count, theirs[0] / count)
+        self.show("bytes per text, with its hash", ours[1] / count, theirs[1] / count)
         classes = {name: [("FT.SEARCH", "texts", q, "NOCONTENT", "DIALECT", 2) for q in queries] for name, queries in text_queries(self.corpus).items()}
         classes["GROUPBY"] = ["FT.AGGREGATE texts * GROUPBY 1 @section REDUCE COUNT 0 AS n REDUCE AVG 1 @size AS size".split()] * 4
         for name, commands in classes.items():
             totals = [statistics.mean(reply[0] for reply in side.client.pipeline(commands)) for side in (self.moon, self.peer)]
-            show(name, *self.in_turns((self.moon, commands), (self.peer, commands)), 0.7, f"{totals[0]:,.0f} and {totals[1]:,.0f} found")
+            self.show(name, *self.in_turns((self.moon, commands), (self.peer, commands)), f"{totals[0]:,.0f} and {totals[1]:,.0f} found")
 
     def tuned(self, side, command):
         """The run with the least ef that has the recall, and what to say of it."""
-        truth = [self.corpus.truth[100 * q:100 * q + K] for q in range(len(self.blobs))]
+        truth = [self.corpus.nearest(q) for q in range(len(self.blobs))]
         for ef in EFS:
             commands = [command(blob, ef) for blob in self.blobs]
             if (recall := self.corpus.recall(side.found(commands), truth)) >= RECALL:
@@ -197,31 +199,30 @@ class Bench:
     def knn(self):
         ours, theirs = self.load_both("vectors", vector_commands)
         count = self.corpus.count
-        show("ingest of a vector", ours[0] / count, theirs[0] / count, 1 / 3)
-        show("bytes of a vector, beside its hash", self.moon.vector_bytes() / count, self.peer.vector_bytes() / count, None)
+        self.show("indexing a vector", ours[0] / count, theirs[0] / count)
+        self.show("bytes of index per vector", self.moon.vector_bytes() / count, self.peer.vector_bytes() / count)
         runs, notes = zip(self.tuned_knn(self.moon), self.tuned_knn(self.peer))
-        show("KNN 10", *self.in_turns(*runs), 0.35, "recall " + " and ".join(notes))
+        self.show("KNN 10", *self.in_turns(*runs), "recall " + " and ".join(notes))
 
     def vsim(self):
         ours, theirs = self.moon.load("vectors", vector_commands(self.corpus)), self.peer.load("set", set_commands(self.corpus))
-        show("ingest of a vector, beside VADD", ours[0] / self.corpus.count, theirs[0] / self.corpus.count, 1 / 3)
+        self.show("indexing a vector, beside VADD", ours[0] / self.corpus.count, theirs[0] / self.corpus.count)
         # NOTHREAD is the cheaper way, and the time of a thread that has ended would not be counted.
         vsim = self.tuned(self.peer, lambda blob, ef: ("VSIM", "set", "FP32", blob, "COUNT", K, "EF", ef, "NOTHREAD"))
         runs, notes = zip(self.tuned_knn(self.moon), vsim)
-        show("KNN 10, beside VSIM", *self.in_turns(*runs), 0.35, "recall " + " and ".join(notes))
+        self.show("KNN 10, beside VSIM", *self.in_turns(*runs), "recall " + " and ".join(notes))
 
-    def filtered(self):
+    def filtered(self, permilles=(1, 10, 20, 50, 100, 200, 500)):
         """Each side with its default ef; the truth is the peer's exhaustive search."""
         self.load_both("vectors", vector_commands)
         blobs = self.blobs[:64]
-        for permille in (1, 10, 20, 50, 100, 200, 500):
+        for permille in permilles:
             only = f"(@n:[0 ({permille}])"
             truth = self.peer.found([knn(blob, "HYBRID_POLICY ADHOC_BF", only) for blob in blobs])
             commands = [knn(blob, only=only) for blob in blobs]
             recalls = [self.corpus.recall(side.found(commands), truth) for side in (self.moon, self.peer)]
-            ours, theirs, unfiltered = self.in_turns((self.moon, commands), (self.peer, commands), (self.moon, [knn(blob) for blob in blobs]))
-            show(f"KNN 10 among {permille / 10:g} %", ours, theirs, None,
-                 f"recall {recalls[0]:.3f} and {recalls[1]:.3f}; {ours / unfiltered:.1f} times unfiltered")
+            ours, theirs = self.in_turns((self.moon, commands), (self.peer, commands))
+            self.show(f"KNN 10, filter passes {permille / 10:g} %", ours, theirs, f"recall {recalls[0]:.3f} and {recalls[1]:.3f}")
 
     def latency(self):
         self.load_both("texts", text_commands)
@@ -229,7 +230,7 @@ class Bench:
         for name, query in heavy.items():
             rounds = [[get_p99(side, q) for side in (self.moon, self.peer) for q in (None, query.split())] for _ in range(self.rounds)]
             idle, ours, their_idle, theirs = map(statistics.median, zip(*rounds))
-            show(f"GET p99 beside {name}", ours, theirs, None, f"idle {idle:.0f} and {their_idle:.0f}; {ours / idle:.1f} times idle")
+            self.show(f"GET p99 beside {name}", ours, theirs, f"idle {idle:.0f} and {their_idle:.0f}; {ours / idle:.1f} times idle")
 
 
 def get_p99(side, heavy, seconds=0.5):
@@ -258,7 +259,7 @@ ROWS = {f.__name__: f for f in (Bench.text, Bench.knn, Bench.filtered, Bench.vsi
 
 def measure(options, port):
     bench = Bench(Corpus(options.corpus), Side("Moon", port), Side("the peer", options.peer), options.rounds)
-    print("| µs, or bytes | Moon | peer | ratio | target | |\n|---|---|---|---|---|---|")
+    print("| µs, or bytes | Moon | peer | ratio | |\n|---|---|---|---|---|")
     for name in options.rows.split(","):
         ROWS[name](bench)
 
@@ -279,7 +280,7 @@ def main():
         measure(options, options.moon)
         return
     with tempfile.TemporaryDirectory(prefix="moon-search-") as folder:
-        server = Server("moon", binaries()[0], f"{folder}/moon", os.sched_getaffinity(0), ["--shards", "1", "--appendonly", "no"]).start()
+        server = Server("moon", binaries()[0], f"{folder}/moon", os.sched_getaffinity(0), ["--shards", "1", "--appendonly", "no", "--admin-port", "0"]).start()
         try:
             measure(options, server.port)
         finally:

@@ -45,17 +45,25 @@ def cpu_us_of(pid):
 
 
 class Server:
-    """side: "moon" or "reference". cpus: the set it may run on."""
+    """side: its name in messages. binary: a program, or the list of words that start it. cpus: the set it may run on."""
 
     def __init__(self, side, binary, folder, cpus, arguments):
         self.side, self.binary, self.folder, self.cpus, self.arguments = side, binary, folder, cpus, arguments
         self.process, self.port = None, 0
         self.log_path = folder + ".log"  # not in the folder: it is the server's
 
-    def start(self):
+    def start(self, port=None):
         shutil.rmtree(self.folder, ignore_errors=True)
         os.makedirs(self.folder)
-        self.port = free_port()
+        self.port = port or free_port()
+        return self.resume()
+
+    def kill(self):
+        """Keeps the folder, for resume()."""
+        self.process.kill()
+        self.process.wait()
+
+    def resume(self):
         with open(self.log_path, "wb") as log:
             self.process = subprocess.Popen(  # pylint: disable=consider-using-with
                 self.argv(), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
@@ -65,7 +73,8 @@ class Server:
 
     def argv(self):
         no_dump = [] if "--save" in self.arguments else ["--save", ""]  # at its end, either
-        return [self.binary, "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.folder, *no_dump, *self.arguments]
+        program = self.binary if isinstance(self.binary, list) else [self.binary]
+        return [*program, "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.folder, *no_dump, *self.arguments]
 
     def wait_ready(self):
         deadline = time.monotonic() + START_SECONDS_MAX
@@ -77,7 +86,7 @@ class Server:
                     return
             except OSError:
                 pass
-            time.sleep(0.05)
+            time.sleep(0.005)
         log = self.log_tail()
         self.stop()
         raise Failed(f"{self.binary} did not get ready: {log}")

@@ -1,7 +1,7 @@
 /* tests/sim/sim_cluster.c: membership, the control log and failover of a whole cluster together.
  *
  *     sim_cluster                       the sizes and seeds of `make sim`
- *     sim_cluster figures NODES [SEED]  one column of the table in docs/reference/benchmarks.md
+ *     sim_cluster figures NODES [SEED]  prints idle traffic and failover times
  *     sim_cluster all NODES [SEED]      the same, then restarts, partitions, a join and a removal
  *
  * All times but those of the CPU are simulated: a seed gives the same figures on every machine. */

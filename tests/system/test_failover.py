@@ -149,7 +149,7 @@ def test_a_stop_does_not_wait_for_a_handover_that_cannot_be(first, why):
 
 @pytest.mark.full
 def test_a_broken_link_to_the_leader_starts_the_election():
-    """By silence alone no election begins within half a second. Prints the times for docs/reference/benchmarks.md."""
+    """By silence alone no election begins within half a second. Prints the times."""
     elections, failovers = [], []
     with one_group(members=3, others=0) as cluster:
         for _ in range(20):

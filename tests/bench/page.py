@@ -1,0 +1,344 @@
+#!/usr/bin/env python3
+"""Measures Moon beside its peers, and writes the figures of docs/reference/benchmarks.md, its charts, and the headline of README.md.
+
+    tests/bench/page.py --redis CMD --valkey CMD --stack CMD --falkordb CMD --corpus FOLDER
+
+Each CMD is a command line that starts that server in the foreground; the flags of redis-server are appended to it. It needs two
+idle CPUs, redis-cli, and less than nine minutes. With --only or --tiny it prints the tables, and writes nothing into the tree.
+"""
+import argparse
+import contextlib
+import dataclasses
+import json
+import os
+import pathlib
+import platform
+import re
+import shlex
+import shutil
+import statistics
+import subprocess
+import sys
+import time
+
+sys.path.insert(1, str(pathlib.Path(__file__).resolve().parents[1]))
+import bench
+import graph
+import search
+from figures import Comparison, fill, number, table
+from moonlib.server import free_port
+from report import cpu, cpu_model
+from rows import MEMORY_ROWS, PERSISTENCE, ROWS, Row
+from servers import Failed, Server
+
+ROOT = pathlib.Path(bench.ROOT)
+PAGE, README, CHARTS = "docs/reference/benchmarks.md", "README.md", "docs/reference/benchmarks"
+NEEDS = {"redis": "Redis", "valkey": "Valkey", "stack": "Redis with RediSearch, RedisJSON, RedisBloom and RedisTimeSeries",
+         "falkordb": "Redis with FalkorDB", "corpus": "the corpus for search (see search.py)"}
+KEY_ROWS = {  # a row of rows.py, and its name on the page
+    "GET p1": "GET, no pipeline", "GET p16": "GET", "SET p1": "SET, no pipeline", "SET p16": "SET", "MSET 10 p16": "MSET of 10 keys",
+    "GET 1 KiB p16": "GET of 1 KiB", "SET 1 KiB p16": "SET of 1 KiB", "INCR p16": "INCR", "HSET p16": "HSET", "HGET p16": "HGET",
+    "SADD p16": "SADD", "ZADD 1 M members p16": "ZADD", "ZRANGE 10 p16": "ZRANGE of 10 members", "LPUSH p16": "LPUSH", "XADD p16": "XADD",
+    "SETBIT p16": "SETBIT", "PFADD p16": "PFADD", "EVAL trivial p16": "EVAL of a trivial script",
+    "SET everysec p1": "SET, everysec, no pipeline", "SET everysec p16": "SET, everysec",
+    "SET always p1": "SET, always, no pipeline", "SET always p16": "SET, always",
+}
+SHARD_ROWS = [Row("GET, no pipeline", ["-t", "get"], 1), Row("GET", ["-t", "get"], 16), Row("SET", ["-t", "set"], 16),
+              Row("MGET of 10 keys", ["MGET", *["__key__"] * 10], 16), Row("MSET of 10 keys", ["-t", "mset"], 16)]
+MEMORY_NAMES = ("string of 8 B", "string of 64 B", "string of 1024 B", "hash of 10 fields of 2 + 12 B", "zset member of 16 B", "idle connection")
+RECORD = json.dumps({"id": 1, "name": "user 140891", "email": "u1@example.com", "age": 72, "score": 84.74, "active": True,
+                     "tags": ["red", "blue", "staff"], "address": {"city": "Oslo", "zip": "64937", "street": "779 Main Street"},
+                     "orders": [{"sku": f"sku-{5891 * i}", "qty": i, "price": 34.39 + i} for i in (1, 2, 3)]}, separators=(",", ":"))
+MODULE_ROWS = {"JSON.SET of a document": ["JSON.SET", "__key__", "$", RECORD], "JSON.GET of a document": ["JSON.GET", "__key__"],
+               "JSON.SET of a path": ["JSON.SET", "__key__", "$.address.zip", '"12345"'], "JSON.GET of a path": ["JSON.GET", "__key__", "$.address.city"],
+               "BF.ADD": ["BF.ADD", "filter", "__key__"], "TS.ADD": ["TS.ADD", "ts:__rand__", "*", "21.5", "ON_DUPLICATE", "LAST"]}
+MODULE_KEYS = "5000"
+
+
+@dataclasses.dataclass
+class Sizes:
+    rounds: int = 3
+    seconds: float = 0.3
+    keys: int = 1_000_000
+    texts: int = 60_000
+    vectors: int = 20_000
+    graph_nodes: int = 16_000  # these fill the room that FalkorDB allocates ahead
+
+
+TINY = Sizes(1, 0.05, 5000, 1000, 2000, 300)
+
+
+def wait_for(what, happens, seconds=60):
+    deadline = time.monotonic() + seconds
+    while not happens():
+        if time.monotonic() > deadline:
+            raise Failed(f"waited {seconds} s for {what}")
+        time.sleep(0.005)
+
+
+def info_of(server, *sections):
+    return dict(re.findall(r"^(\w+):(.*?)\r$", server.bulk("INFO", *sections).decode(), re.M))
+
+
+def is_linked(replica):
+    return not replica.command("PING").startswith(b"-") and info_of(replica, "replication").get("master_link_status") == "up"
+
+
+class Run:
+    """Each method that SECTIONS names measures one table."""
+
+    def __init__(self, options, sizes):
+        self.options, self.sizes = options, sizes
+        self.programs = {name: shlex.split(getattr(options, name) or "") for name in NEEDS if name != "corpus"}
+        self.bench = bench.Bench(bench.parse_options(["--pairs", str(sizes.rounds), "--seconds", str(sizes.seconds), "--keys", str(sizes.keys),
+                                                      "--warmup", str(sizes.seconds / 3)]), [self.programs["redis"], self.programs["valkey"]])
+        self.rates = {}  # the name of a row of keys() → commands a second of each server
+
+    def server(self, name, arguments=PERSISTENCE["off"], tag="", shards=1):
+        if name == "moon":
+            return self.bench.moon_server(f"moon{tag}", shards, arguments)
+        return Server(name, self.programs[name], f"{ROOT}/build/bench/{name}{tag}", {self.bench.cores[0]}, arguments)
+
+    @contextlib.contextmanager
+    def running(self, *servers, port=lambda: None):
+        try:
+            yield [server.start(port()) for server in servers]
+        finally:
+            for server in servers:
+                if server.process:
+                    server.kill()
+                server.stop()
+
+    def in_turns(self, servers, measure):
+        """For each server, its runs. The order alternates, so that a drift of the machine hits all alike."""
+        rounds = [{server: measure(server) for server in servers[::-1 if i % 2 else 1]} for i in range(self.sizes.rounds)]
+        return [[runs[server] for runs in rounds] for server in servers]
+
+    def cpu_costs(self, servers, load, more):
+        timed = ["-d", str(self.sizes.seconds), "--warmup", str(self.sizes.seconds / 3), *more]
+        return [statistics.median(map(cpu, runs)) for runs in self.in_turns(servers, lambda server: self.bench.answered_run(server, load, timed))]
+
+    def load_keys(self, server):
+        self.bench.generate(server, ["-t", "load", "-P", "64"], [])
+
+    def keys(self):
+        result = Comparison("CPU per command, µs", ("Moon", "Redis", "Valkey"), ("Thousands a second: Moon", "Redis", "Valkey"))
+        try:
+            for name, title in KEY_ROWS.items():
+                row = dataclasses.replace(next(row for row in ROWS if row.name == name), requests=False)
+                rounds = self.bench.rounds_of(row)
+                runs = [[runs[server] for runs in rounds] for server in self.bench.servers]
+                self.rates[title] = [statistics.median(run["ops_per_s"] for run in some) for some in runs]
+                result.add(title, [statistics.median(map(cpu, some)) for some in runs], *(number(rate / 1000) for rate in self.rates[title]))
+        finally:
+            self.bench.stop()
+        return result
+
+    def latency(self):
+        result = Comparison("Latency, µs", ("Moon", "Redis", "Valkey"))
+        steady = ["--rate", "30000", "-d", str(4 * self.sizes.seconds), "--warmup", "0"]
+
+        def while_saving(server):
+            server.must("BGSAVE")
+            run = self.bench.answered_run(server, ["-t", "set"], steady)
+            wait_for("the end of BGSAVE", lambda: info_of(server, "persistence")["rdb_bgsave_in_progress"] == "0")
+            return run
+
+        with self.running(*map(self.server, ("moon", "redis", "valkey"))) as servers:
+            for server in servers:
+                self.load_keys(server)
+            for name, measure in (("GET", lambda server: self.bench.answered_run(server, ["-t", "get"], steady)), ("SET just after BGSAVE", while_saving)):
+                runs = self.in_turns(servers, measure)
+                for quantile in ("p50", "p99"):
+                    result.add(f"{name}, {quantile}", [statistics.median(run["latency_us"][quantile] for run in some) for some in runs])
+        return result
+
+    def shards(self):
+        result = Comparison("CPU per command, µs", ("Two shards", "One shard"))
+        with self.running(self.server("moon", tag="-2", shards=2), self.server("moon")) as servers:
+            for server in servers:
+                self.load_keys(server)
+            for row in SHARD_ROWS:
+                result.add(row.name, self.cpu_costs(servers, row.load, ["-P", str(row.pipeline)]))
+        return result
+
+    def memory(self):
+        result = Comparison("Resident bytes per item", ("Moon", "Redis", "Valkey"))
+        for row in (row for row in MEMORY_ROWS if row.name in MEMORY_NAMES):
+            result.add(row.name, self.bench.bytes_per_item(dataclasses.replace(row, count=min(row.count, 4 * self.sizes.keys))))
+        return result
+
+    def recovery(self):
+        result = Comparison("Seconds", ("Moon", "Redis", "Valkey"))
+        for name, measure in (("restart after kill -9", self.restart), ("full sync by REPLICAOF", self.full_sync), ("failover after kill -9", self.failover)):
+            result.add(name, [statistics.median(measure(server)) for server in ("moon", "redis", "valkey")])
+        return result
+
+    def restart(self, name):
+        with self.running(self.server(name, PERSISTENCE["everysec"])) as (server,):
+            self.load_keys(server)
+            server.must("BGREWRITEAOF")
+            wait_for("BGREWRITEAOF", lambda: (i := info_of(server, "persistence"))["aof_rewrite_in_progress"] == i["aof_rewrite_scheduled"] == "0")
+            for _ in range(self.sizes.rounds):
+                server.kill()
+                began = time.monotonic()
+                server.resume()
+                wait_for("all keys", lambda: server.command("DBSIZE") == b":%d\r\n" % self.sizes.keys)
+                yield time.monotonic() - began
+
+    def full_sync(self, name):
+        arguments = [*PERSISTENCE["off"], "--repl-diskless-sync-delay", "0"]
+        with self.running(self.server(name, arguments)) as (primary,):
+            self.load_keys(primary)
+            replica = self.server(name, arguments, "-replica")
+            replica.cpus = {self.bench.cores[1]}
+            for _ in range(self.sizes.rounds):
+                with self.running(replica):
+                    began = time.monotonic()
+                    replica.must("REPLICAOF", "127.0.0.1", str(primary.port))
+                    wait_for("the replica", lambda: is_linked(replica) and replica.command("DBSIZE") == b":%d\r\n" % self.sizes.keys)
+                    yield time.monotonic() - began
+
+    def failover(self, name):
+        """Three primaries with a replica each. From the kill of one until its replica takes a write."""
+        arguments = [*PERSISTENCE["everysec"], "--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0",
+                     *([] if name == "moon" else ["--cluster-node-timeout", "1000"])]
+        with self.running(*(self.server(name, arguments, f"-{i}") for i in range(6)), port=free_port) as nodes:
+            subprocess.run(["redis-cli", "--cluster", "create", *(f"127.0.0.1:{node.port}" for node in nodes), "--cluster-replicas", "1",
+                            "--cluster-yes"], capture_output=True, check=True, timeout=60)
+            for key in ("b", "c", "a")[:self.sizes.rounds]:  # one in the slots of each primary
+                wait_for("the cluster", lambda: sum(map(is_linked, nodes)) == 3 and all(b"state:ok" in n.bulk("CLUSTER", "INFO") for n in nodes))
+                time.sleep(2)  # a replica that has just connected may not be promoted yet
+
+                def owners(among, key=key):
+                    return [node for node in among if node.command("SET", key, "1").startswith(b"+")]
+
+                (primary,) = owners(nodes)
+                primary.kill()
+                began = time.monotonic()
+                wait_for("a failover", lambda primary=primary, owners=owners: owners(node for node in nodes if node is not primary))
+                yield time.monotonic() - began
+                primary.resume()
+
+    def modules(self):
+        result = Comparison("CPU per command, µs", ("Moon", "Redis with modules"))
+        with self.running(self.server("moon"), self.server("stack")) as servers:
+            for server in servers:
+                self.bench.generate(server, MODULE_ROWS["JSON.SET of a document"], ["--sequential", "-n", MODULE_KEYS, "-r", MODULE_KEYS])
+            for name, load in MODULE_ROWS.items():
+                result.add(name, self.cpu_costs(servers, load, ["-P", "16", "-r", MODULE_KEYS]))
+        return result
+
+    def search(self):
+        result = Comparison("CPU per command in µs, or bytes", ("Moon", "RediSearch"), ("Notes",))
+        corpus = search.Corpus(self.options.corpus, self.sizes.texts, self.sizes.vectors)
+        with self.running(self.server("moon"), self.server("stack"), self.server("moon", tag="-8", shards=8)) as servers:
+            moon, peer, sharded = (search.Side(server.side, server.port) for server in servers)
+            both = search.Bench(corpus, moon, peer, self.sizes.rounds, lambda name, ours, theirs, *note: result.add(name, (ours, theirs), *note))
+            both.text()
+            both.knn()
+            sharded.load("vectors", search.vector_commands(corpus))
+            run, note = both.tuned_knn(sharded)
+            result.add("KNN 10, Moon with 8 shards", (*both.in_turns(run), result.row("KNN 10").costs[1]), f"recall {note}")
+            both.filtered((1, 10, 100, 500))
+        return result
+
+    def graph(self):
+        result = Comparison("CPU per command in µs, or bytes", ("Moon", "FalkorDB"), ("Notes",))
+        with self.running(self.server("moon"), self.server("falkordb")) as servers:
+            graph.Bench([search.Side(server.side, server.port) for server in servers], self.sizes.graph_nodes, self.sizes.rounds,
+                        lambda name, ours, theirs, *note: result.add(name, (ours, theirs), *note)).run()
+        return result
+
+    def version_of(self, name):
+        """Starting each server once also finds a wrong command line before minutes are spent."""
+        with self.running(self.server(name)) as (server,):
+            info = info_of(server, "everything")
+            if name == "moon":
+                return subprocess.check_output([server.binary, "--version"], text=True).partition("v=")[2].split()[0]
+            modules = re.findall(r"^module:name=(\w+),ver=(\d+)", server.bulk("INFO", "modules").decode(), re.M)
+        named = [f"{module} {int(v) // 10000}.{int(v) // 100 % 100}.{int(v) % 100}" for module, v in sorted(modules) if int(v) >= 10000]
+        return ", ".join([info.get("valkey_version") or info["redis_version"], *(named if name in ("stack", "falkordb") else ())])
+
+    def conditions(self, names):
+        memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGESIZE") / 2**30
+        kind = "virtual" if " hypervisor" in pathlib.Path("/proc/cpuinfo").read_text() else "physical"
+        titles = {"moon": "Moon", "redis": "Redis", "valkey": "Valkey", "stack": "Redis with modules", "falkordb": "Redis with FalkorDB"}
+        return [("Machine", f"{kind}, {os.cpu_count()} CPUs ({cpu_model()}), {memory:.0f} GiB, Linux {re.match(r'[0-9.]+', platform.release())[0]}"),
+                *((title, self.version_of(name)) for name, title in titles.items() if name in ("moon", *names))]
+
+
+CORE = ("redis", "valkey")
+SECTIONS = {  # the method of Run → what it needs, and the title of its chart
+    "keys": (CORE, "CPU per command: Moon divided by the better of Redis and Valkey"),
+    "latency": (CORE, None),
+    "shards": ((), None),
+    "memory": (CORE, "Memory per item: Moon divided by the better of Redis and Valkey"),
+    "recovery": (CORE, None),
+    "modules": (("stack",), None),
+    "search": (("stack", "corpus"), "CPU or memory: Moon divided by RediSearch"),
+    "graph": (("falkordb",), "CPU or memory: Moon divided by FalkorDB"),
+}
+
+
+def headline(results, rates):
+    def line(title, costs):
+        return title, *map(number, costs)
+
+    return table(("On one core", "Moon", "Redis", "Valkey"),
+                 [line("GETs a second, in pipelines of 16", rates["GET"]),
+                  line("Bytes for a key with a value of 64 bytes", results["memory"].row("string of 64 B").costs)])
+
+
+def write(folder, conditions, results, rates):
+    places = {"conditions": table(("What", "Measured"), conditions)}
+    (folder / CHARTS).mkdir(parents=True, exist_ok=True)
+    for name, result in results.items():
+        places[name] = result.markdown()
+        if title := SECTIONS[name][1]:
+            (folder / CHARTS / f"{name}.svg").write_text(result.chart(title), encoding="utf-8")
+            places[name] = f"![{title}](benchmarks/{name}.svg)\n\n{places[name]}"
+    for path, some in ((PAGE, places), (README, {"headline": headline(results, rates)})):
+        (folder / path).write_text(fill((ROOT / path).read_text(encoding="utf-8"), some), encoding="utf-8")
+
+
+def parse_options():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    for name, what in NEEDS.items():
+        parser.add_argument(f"--{name}", metavar="FOLDER" if name == "corpus" else "CMD", help=f"{what}; or MOON_BENCH_{name.upper()}",
+                            default=os.environ.get(f"MOON_BENCH_{name.upper()}"))
+    parser.add_argument("--only", metavar="A,B", help=f"some of {','.join(SECTIONS)}")
+    parser.add_argument("--tiny", action="store_true", help="try the command on little data; the page goes to build/bench/page")
+    options = parser.parse_args()
+    options.sections = options.only.split(",") if options.only else list(SECTIONS)
+    if not set(options.sections) <= set(SECTIONS):
+        parser.error(f"--only takes some of {','.join(SECTIONS)}")
+    options.needs = [name for name in NEEDS if any(name in SECTIONS[section][0] for section in options.sections)]
+    given = {name: getattr(options, name) or "" for name in options.needs}
+    missing = [f"{NEEDS[name]} is missing: " + (f"there is no {value}" if value else f"name it with --{name}") for name, value in given.items()
+               if not value or not (os.path.isdir(value) if name == "corpus" else shutil.which(shlex.split(value)[0]))]
+    if missing:
+        sys.exit("\n".join([*(f"page: {line}" for line in missing), "page: --only measures some sections without the others' peers"]))
+    return options
+
+
+def main():
+    options, began = parse_options(), time.monotonic()
+    run, results = Run(options, TINY if options.tiny else Sizes()), {}
+    conditions = run.conditions(options.needs)
+    for name in options.sections:
+        print(f"{name}, at {time.monotonic() - began:.0f} s", file=sys.stderr, flush=True)
+        results[name] = getattr(run, name)()
+    if options.only:
+        print("\n\n".join([table(("What", "Measured"), conditions), *(result.markdown() for result in results.values())]))
+        return
+    folder = ROOT / "build/bench/page" if options.tiny else ROOT
+    write(folder, conditions, results, run.rates)
+    print(f"wrote {folder / PAGE}, its charts and {README} after {time.monotonic() - began:.0f} s")
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except (Failed, OSError, subprocess.SubprocessError) as error:
+        sys.exit(f"page: {error}")
