@@ -1,0 +1,34 @@
+"""The generated pages are current, and the index lists every page."""
+import os
+import re
+import subprocess
+import sys
+
+from moonlib.server import moon_binary
+from pages import ROOT, all_pages
+
+
+def test_the_generated_pages_are_fresh(tmp_path):
+    done = subprocess.run([sys.executable, ROOT / "deploy/manual/reference", os.path.dirname(os.path.abspath(moon_binary())), tmp_path],
+                          capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+    for page in ("commands.md", "moon-commands.md", "configuration.md"):
+        assert (ROOT / "docs/reference" / page).read_text("utf-8").splitlines() == (tmp_path / page).read_text("utf-8").splitlines(), "run `make docs`"
+
+
+def test_each_own_command_has_a_reply_and_an_example_that_sends_it():
+    entries = re.findall(r"^### (.*)\n((?:(?!## ).*\n)*?)(?=##)", (ROOT / "docs/reference/moon-commands.md").read_text("utf-8"), re.M)
+    assert len(entries) > 50
+    assert [name for name, text in entries if "**Reply:**" not in text or f"> {name}" not in text] == []
+
+
+def test_the_index_lists_every_page():
+    """A folder with a README.md of its own is listed by that, which must then list its pages."""
+    def linked_from(index):
+        return {(index.parent / link).resolve() for link in re.findall(r"\]\(([^)#]+)", index.read_text("utf-8"))}
+
+    index = ROOT / "docs/README.md"
+    listed = linked_from(index)
+    for inner in [page for page in listed if page.name == "README.md" and ROOT / "docs" in page.parents]:
+        listed |= {page for page in linked_from(inner) if page.parent == inner.parent}
+    assert [str(page.relative_to(ROOT)) for page in all_pages() if page.parent != ROOT and page not in listed | {index}] == []
