@@ -14,6 +14,7 @@ import os
 import pathlib
 import platform
 import re
+import resource
 import shlex
 import shutil
 import statistics
@@ -58,7 +59,7 @@ MODULE_KEYS = "5000"
 @dataclasses.dataclass
 class Sizes:
     rounds: int = 3
-    seconds: float = 0.3
+    seconds: float = 0.25
     keys: int = 1_000_000
     texts: int = 60_000
     vectors: int = 20_000
@@ -324,6 +325,7 @@ def parse_options():
 
 def main():
     options, began = parse_options(), time.monotonic()
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)  # for the idle connections
     run, results = Run(options, TINY if options.tiny else Sizes()), {}
     conditions = run.conditions(options.needs)
     for name in options.sections:

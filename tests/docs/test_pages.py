@@ -22,6 +22,10 @@ def test_each_own_command_has_a_reply_and_an_example_that_sends_it():
     assert [name for name, text in entries if "**Reply:**" not in text or f"> {name}" not in text] == []
 
 
+def test_the_benchmarks_page_is_short():
+    assert len((ROOT / "docs/reference/benchmarks.md").read_text("utf-8").splitlines()) <= 250
+
+
 def test_the_index_lists_every_page():
     """A folder with a README.md of its own is listed by that, which must then list its pages."""
     def linked_from(index):

@@ -3,11 +3,13 @@ import json
 import os
 import subprocess
 import sys
+from xml.etree import ElementTree
 
 import pytest
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 sys.path.insert(0, os.path.join(ROOT, "tests", "bench"))
+from figures import Comparison, fill  # noqa: E402
 from growth import measure  # noqa: E402
 from servers import Server, find_reference  # noqa: E402
 from stats import geometric_mean, median, median_interval, verdict  # noqa: E402
@@ -50,6 +52,28 @@ def test_verdict_needs_the_whole_interval():
     assert verdict(nine, 0.31, at_least=True) == "met"
     assert verdict(nine, 0.38, at_least=True) == "missed"
     assert verdict(nine, None) == "–"
+
+
+def test_a_loss_to_the_best_peer_shows_in_table_and_chart():
+    result = Comparison("µs", ("Moon", "A", "B"))
+    result.add("a win", (0.4567, 2, 1234.5))
+    result.add("a <loss>", (3, 4, 1))
+    assert result.markdown().splitlines()[2:] == ["| a win | 0.457 | 2.00 | 1,230 | 0.23 |", "| a <loss> | 3.00 | 4.00 | 1.00 | **3.00** |"]
+    _, win, loss = ElementTree.fromstring(result.chart("title")).findall("{*}rect")
+    assert float(win.get("width")) < float(loss.get("width")) and win.get("fill") != loss.get("fill")
+
+
+def test_figures_replace_their_place_and_leave_the_prose():
+    page = "a\n<!-- figures: x -->\nold\n<!-- end -->\nb\n<!-- figures: y -->\n<!-- end -->\n"
+    assert fill(page, {"x": r"\new"}) == page.replace("old", "\n\\new\n")
+    with pytest.raises(ValueError, match="0 places"):
+        fill(page, {"z": ""})
+
+
+def test_the_benchmarks_page_names_a_missing_peer():
+    done = subprocess.run([sys.executable, os.path.join(ROOT, "tests", "bench", "page.py"), "--only", "keys", "--redis", "true", "--valkey", "/no/valkey"],
+                          capture_output=True, text=True, check=False)
+    assert done.returncode == 1 and "Valkey is missing: there is no /no/valkey" in done.stderr and "Redis is" not in done.stderr
 
 
 def test_load_writes_every_key_once(server):
