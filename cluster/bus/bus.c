@@ -232,7 +232,7 @@ static enum bus_refusal judge_name(struct bus_link *l, const char **why_out)
     tls_each_name(l->tls, TLS_DNS | TLS_URI, name_fits, &n);
     if (n.fits) return BUS_REFUSALS;
     (void)snprintf(l->talk.why, sizeof l->talk.why,
-                   "its certificate is made out to %s, and it says it is node %s",
+                   "its certificate was issued to %s, but it claims to be node %s",
                    n.first[0] != '\0' ? n.first : "nobody", hex.text);
     *why_out = l->talk.why;
     return BUS_REFUSED_NAME;
@@ -252,7 +252,7 @@ static enum bus_refusal judge_guest(struct bus_link *l, const struct bus_peer *p
     }
     if (events->admit != NULL ? events->admit(events->ctx, node) : ours) return BUS_REFUSALS;
     *why_out = ours ? "a node that is not known here"
-                    : "it is of another cluster, and nobody here wants to meet it";
+                    : "it belongs to another cluster, and no CLUSTER MEET is in progress here";
     return ours ? BUS_REFUSED_NODE : BUS_REFUSED_CLUSTER;
 }
 
@@ -266,7 +266,7 @@ enum bus_refusal bus__judge(struct bus_link *l, const char **why_out)
         return BUS_REFUSED_NODE;
     }
     if (p != NULL && l->talk.node.incarnation < p->incarnation) {
-        *why_out = "an earlier life of a node that has a later one";
+        *why_out = "an outdated incarnation of a node that has since restarted";
         return BUS_REFUSED_INCARNATION;
     }
     const struct bus_events *events = &l->bus->opts.events;
@@ -543,7 +543,7 @@ static void seeds_tick(struct bus *b)
         if (s->dial != NULL) continue;
         if (s->tried && b->now_ms >= s->give_up_at_ms) {
             if (b->opts.events.on_meet == NULL)
-                log_notice("bus", "nobody to meet at %s: given up", s->address);
+                log_notice("bus", "no node answers at %s: giving up", s->address);
             *s = b->seeds[--b->seeds_count];
             i--;
         } else if (b->now_ms >= s->retry_at_ms) {
@@ -751,7 +751,8 @@ enum rc bus_open(const struct bus_opts *opts, struct bus **out, char *why_out, s
     for (uint32_t i = 0; rc == RC_OK && i < opts->binds_count; i++)
         rc = listen_one(b, opts->binds[i], why_out, why_bytes);
     if (rc == RC_OK && opts->binds_count > 0 && b->listeners_count == 0) {
-        (void)snprintf(why_out, why_bytes, "cluster bus: no address of cluster-bus-bind is there");
+        (void)snprintf(why_out, why_bytes,
+                       "cluster bus: no address of cluster-bus-bind is available on this machine");
         rc = RC_INVALID;
     }
     if (rc != RC_OK) {

@@ -80,7 +80,7 @@ static enum bus_refusal read_head(const struct bus_reader *r, const uint8_t *p,
                               .length = load32(p + 8)};
     if (load16(p) != BUS_MAGIC) {
         *why_out = p[0] == 0x16 && p[1] == 0x03 ? "it speaks TLS, and this bus does not"
-                                                : "what it sends are no frames of this bus";
+                                                : "it does not speak the cluster bus protocol";
         return BUS_REFUSED_FRAME;
     }
     if (head->version != r->version) {
@@ -131,7 +131,7 @@ static enum bus_refusal take_fragment(struct bus_reader *r, const struct bus_hea
         return BUS_REFUSED_OVERSIZED;
     }
     if (!events->hold(events->ctx, body.len) || !buf_try_room(part, body.len)) {
-        *why_out = "no memory for half received messages is left";
+        *why_out = "too much memory is held by partly received messages";
         return BUS_REFUSED_MEMORY;
     }
     buf_add_bytes(part, body);
@@ -151,7 +151,7 @@ static enum bus_refusal take_frame(struct bus_reader *r, const struct bus_head *
     if (long_channel && (head->flags != 0 || r->parts_type[head->channel - BUS_RAFT] != 0))
         return take_fragment(r, head, body, events, go_on, why_out);
     if (head->flags != 0 && head->channel < BUS_CHANNELS) {
-        *why_out = "a fragment in a channel that has none";
+        *why_out = "a fragment on a channel that does not allow fragments";
         return BUS_REFUSED_FRAME;
     }
     if (head->flags != 0)

@@ -50,10 +50,10 @@ void ctl__show_map(struct ctl *c)
  * topology differ from the others for ever. */
 static uint32_t cannot_apply(struct ctl *c, uint64_t index, enum rc rc)
 {
-    log_warning("cluster", "entry %llu of the control log cannot be applied: %s",
+    log_warning("cluster", "entry %llu of the Raft log cannot be applied: %s",
                 (unsigned long long)index, rc_text(rc));
-    c->stop = rc == RC_NOMEM ? "no memory for an entry of the control log"
-                             : "the control log holds entries of a newer version";
+    c->stop = rc == RC_NOMEM ? "no memory for an entry of the Raft log"
+                             : "the Raft log holds entries of a newer version: upgrade this node";
     return TOPOLOGY_TOO_NEW;
 }
 
@@ -110,7 +110,7 @@ struct rl_machine ctl__machine(struct ctl *c)
 const char *ctl_failure(const struct ctl *c)
 {
     if (c->stop != NULL) return c->stop;
-    return c->log != NULL ? c->driver->failure(c->log) : "the control log is closed";
+    return c->log != NULL ? c->driver->failure(c->log) : "the Raft log is closed";
 }
 
 static uint64_t leader_of(const struct ctl *c)
@@ -165,7 +165,9 @@ static void on_done(struct rl_call *log_call, const struct rl_result *r)
         call_applied(c, call, r->index, r->code);
         return;
     case RL_STALE:
-        call_fails(c, call, "the log has heard of a later start of this node");
+        call_fails(
+            c, call,
+            "the cluster knows a later start of this node: does another process use its id?");
         return;
     case RL_NOT_LEADER:
     case RL_REFUSED:
@@ -235,7 +237,7 @@ static const char *why_no_change(const struct ctl *c)
     if (ctl_failure(c) != NULL) return ctl_failure(c);
     if (c->ending) return "the node stops";
     if (ctl_is_forgotten(c)) return CTL_FORGOTTEN;
-    return c->calls >= CTL_CALLS_MAX ? "too many changes are under way" : c->frozen;
+    return c->calls >= CTL_CALLS_MAX ? "too many changes are in progress: try again" : c->frozen;
 }
 
 void ctl_freeze(struct ctl *c, const char *why)
@@ -279,7 +281,7 @@ static void call_look(struct ctl *c, struct ctl_call *call)
     if (c->now_ms >= call->until_ms)
         call_fails(c, call, CTL_NO_QUORUM);
     else if (call->place == CALL_WAITS && call_try(c, call) == RC_CLOSED)
-        call_fails(c, call, "the control log has stopped");
+        call_fails(c, call, "the Raft log has stopped: see the server log");
 }
 
 void ctl__look_at_calls(struct ctl *c)

@@ -130,7 +130,7 @@ MUST_CHECK bool ctl_propose(struct ctl *c, struct ctl_call *call, uint32_t type,
 /* Error texts for proposals that failed. */
 #define CTL_FORGOTTEN "this node was removed from its cluster: send it CLUSTER RESET"
 #define CTL_JOINING "this node is joining a cluster: try again in a moment"
-#define CTL_NO_QUORUM "nobody leads the control log: most of its voters cannot be reached"
+#define CTL_NO_QUORUM "the Raft log has no leader: most of its voters cannot be reached"
 
 /* ---- committed state received from other nodes */
 /* Applies committed entries. Returns false if it could not apply all, usually because earlier

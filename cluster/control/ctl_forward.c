@@ -53,7 +53,9 @@ static void take_result(struct ctl *c, const struct meta_result *m)
     struct ctl_call *call = find_call(c, m);
     if (call == NULL || call->place == CALL_IN_LOG || call->place == CALL_KNOWN) return;
     if (m->outcome == META_STALE) {
-        ctl__call_ends(c, call, CTL_UNKNOWN, 0, "the log has heard of a later start of this node");
+        ctl__call_ends(
+            c, call, CTL_UNKNOWN, 0,
+            "the cluster knows a later start of this node: does another process use its id?");
         return;
     }
     if (m->outcome != META_APPLIED)

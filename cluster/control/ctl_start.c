@@ -294,7 +294,7 @@ static enum rc change_cluster(struct ctl *c, const struct member *m, char *why, 
                          : open_after_leaving(c, m, why, why_bytes);
     if (rc == RC_OK && !c->is_member) rc = change_driver(c, why, why_bytes);
     if (rc != RC_OK) {
-        c->stop = "the new control log could not be opened: mend the disk and restart the node";
+        c->stop = "the new Raft log could not be opened: repair the disk and restart the node";
         return rc;
     }
     c->starting = false;

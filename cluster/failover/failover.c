@@ -244,11 +244,11 @@ static void watch_request(struct group *g, bool active)
     if (g->next.role != GROUP_PRIMARY) {
         if (g->in.now_ms - g->request.since_ms < tenths(g, REQUEST_TENTHS)) return;
         if (g->tenure.bound)
-            g->request.error = "NOQUORUM The control log has not decided the promotion; it may "
-                               "still do so. See CLUSTER GROUP INFO";
+            g->request.error = "NOQUORUM The Raft log has not decided the promotion; it may still "
+                               "do so. See CLUSTER GROUP INFO";
         else if (!active || (g->log.busy && !log_answered_within(g, tenths(g, 10))))
-            g->request.error = "NOQUORUM This node reaches no majority of the control log's "
-                               "voters, so nobody can be promoted. Bring them back first";
+            g->request.error = "NOQUORUM This node cannot reach a majority of the Raft voters, so "
+                               "no replica can be promoted. Bring them back first";
         else
             g->request.error = group__request_obstacle(g);
     }

@@ -108,16 +108,16 @@ struct group_status group_status(const struct group *g);
 // clang-format off
 #define GROUP_GUARDS(X) \
     X(LEASE, "a primary needs a lease of every in-sync member") \
-    X(LEASE_FROM_SENDING, "a lease counts from the sending of the beat, not from its answer") \
-    X(LOG_LEASE, "with eligible members, a primary needs a lease of the control log too") \
+    X(LEASE_FROM_SENDING, "a lease counts from the sending of the heartbeat, not from its answer") \
+    X(LOG_LEASE, "with eligible members, a primary needs a lease of the Raft log too") \
     X(PROMISE, "a candidate waits for the end of the lease that it granted") \
     X(CLOCK_MARGIN, "it waits a tenth longer, for clocks of different speed") \
     X(FENCE, "it grants nothing while its promotion may still be applied") \
     X(ELIGIBLE_WAITS, "promoted from outside the in-sync set, it waits a lease before it serves") \
-    X(INTACT, "a member with half a copy does not stand") \
-    X(IN_SYNC_ONLY, "in sync modes a member that fell behind does not stand") \
+    X(INTACT, "a member with half a copy is no candidate") \
+    X(IN_SYNC_ONLY, "in sync modes a member that fell behind is no candidate") \
     X(RESTART_WAITS, "in sync mode a restarted member waits for all that were in sync") \
-    X(SHRINK_FIRST, "commits wait for a member until the control log has taken it out") \
+    X(SHRINK_FIRST, "commits wait for a member until the Raft log has taken it out") \
     X(CATCH_UP, "a member enters the in-sync set only with all that was committed without it") \
     X(JOINER_STAYS, "commits wait for a member while its entry may still be applied") \
     X(TOO_FEW, "nothing is committed with fewer in sync than the group asks for") \

@@ -162,7 +162,7 @@ const char *group__request_obstacle(struct group *g)
     if (g->beat.claim == CLAIM_IN_MEMORY)
         return gone ? "ERR Master is down or failed, please use CLUSTER FAILOVER FORCE"
                     : "ERR The primary has not handed over: this replica lags, or the primary "
-                      "reaches no majority of the control log. See CLUSTER GROUP INFO there";
+                      "cannot reach a majority of the Raft voters. See CLUSTER GROUP INFO there";
     return gone ? "ERR This node is not in sync and may lack acknowledged writes. Bring back a "
                   "member that is, or accept the loss with CLUSTER FAILOVER TAKEOVER"
                 : "ERR This replica is not in sync with its primary. Try again when CLUSTER "

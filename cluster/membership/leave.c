@@ -156,8 +156,9 @@ static bool go_on(struct loop *l, struct removal *r)
     else if (no_leader)
         fail(r, CTL_NO_QUORUM);
     else if (l->now_ms - r->begun_ms >= REMOVAL_MS)
-        fail(r, "the control log needs the vote of the node: bring back or forget the failed nodes "
-                "first");
+        fail(
+            r,
+            "the Raft log needs the vote of the node: bring back or forget the failed nodes first");
     else if (r->error[0] == '\0')
         take_step(l, r, node);
     return !r->proposing && (node == NULL || r->error[0] != '\0');

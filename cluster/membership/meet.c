@@ -98,7 +98,8 @@ void membership_meet(struct loop *l, struct membership_call *call, const char *a
     for (const struct meeting *m = l->meetings; m != NULL; m = m->next)
         count++;
     if (count >= BUS_SEEDS_MAX) {
-        call->done(call, "too many meetings are under way: try again when they have ended");
+        call->done(
+            call, "too many CLUSTER MEET commands are in progress: try again when they have ended");
     } else if (ctl_is_forgotten(l->ctl)) {
         call->done(call, CTL_FORGOTTEN);
     } else {

@@ -113,7 +113,7 @@ static void judge_line(const struct buf *line, struct bytes *words, struct buf *
     for (size_t at = 0; n < WORDS_MAX && (i = list__next(line, &at)) != NULL;)
         words[n++] = item_text(i);
     if (acl_opts.file[0] != 0)
-        buf_addf(why, "users are in aclfile, or in lines 'user', not in both");
+        buf_addf(why, "define users either in aclfile or in 'user' lines, not in both");
     else if (n == 1 || n == WORDS_MAX)
         buf_addf(why, "'user' wants a name, and at most %u rules", USER_RULES_MAX);
     else

@@ -7,7 +7,8 @@
 #define BAD_HASH                                                                                   \
     "The password hash must be exactly 64 characters and contain only lowercase hexadecimal "      \
     "characters"
-#define LONG_PASSWORD "A password longer than 16384 bytes could not be sent by who logs in"
+#define LONG_PASSWORD                                                                              \
+    "A password can have at most 16384 bytes, since a client cannot send more before it logs in"
 #define TOO_MANY_RULES "a user has at most %u rules", USER_RULES_MAX
 #define NO_PASSWORD "The password you are trying to remove from the user does not exist"
 

@@ -230,7 +230,7 @@ static void listen_as_before(struct worker *w, const struct config *before)
     config.tls_port = before->tls_port;
     config.bind_count = before->bind_count;
     memcpy(config.bind, before->bind, sizeof before->bind);
-    if (!listen_again(w)) log_warning("net", "the old addresses could not be taken again");
+    if (!listen_again(w)) log_warning("net", "cannot listen on the previous addresses again");
 }
 
 enum { CANNOT_SECURE = 1, CANNOT_LISTEN };

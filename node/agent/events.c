@@ -136,7 +136,8 @@ static void compare_group(const struct seen *now, const struct seen_group *old,
     if (!topo_id_equal(g->primary, old->primary))
         note(false, "%s has taken over from %s", primary, address_in(&last, old->primary));
     if (g->slots != old->slots)
-        note(false, "the group of %s has %u slots, after %u", primary, g->slots, old->slots);
+        note(false, "the group of %s now has %u slots, previously %u", primary, g->slots,
+             old->slots);
     if (g->mode != old->mode)
         note(false, "the group of %s has mode %s", primary, topo_mode_name(g->mode));
     if (g->in_sync != old->in_sync || g->members != old->members)

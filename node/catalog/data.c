@@ -171,7 +171,8 @@ static void begin_round(struct worker *w)
         buf_add_bytes(&data.link->out, buf_bytes(&commands.wire));
         flow_link_flush(data.link);
     } else {
-        note_error(BYTES_LIT("the system lets no further connection begin"));
+        note_error(
+            BYTES_LIT("it cannot open a connection to itself: check the limit on open files"));
         end_round();
         catalog__wake();
     }
@@ -183,7 +184,7 @@ static void begin_round(struct worker *w)
 static void plan_merge(struct plan *p)
 {
     if (data.have == NULL || !topo_cluster_equal(data.cluster, p->base->cluster))
-        reply_error(p->reply, "ERR this node has another role by now");
+        reply_error(p->reply, "ERR this node's role has changed meanwhile");
     else
         merge__data(p, data.have, !memory__has_merged(MERGED_DATA));
 }

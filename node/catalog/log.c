@@ -203,8 +203,8 @@ static void confirm(struct loop *l)
         p->outcome = PROPOSAL_FAILED;
         (void)snprintf(
             p->error, sizeof p->error,
-            "ERR It is dropped, but node %s has not confirmed that its keys are deleted. "
-            "It does so when it can: do not use the name again before it is ready",
+            "ERR It is dropped, but node %s has not confirmed that its keys are deleted. That node "
+            "deletes them when it can: do not reuse the name before it is ready",
             topo_id_hex(run.missing).text);
     }
     end_proposal();

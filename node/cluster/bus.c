@@ -118,7 +118,7 @@ void cluster_bus_cron(void)
     struct tls_post *p = mem_zalloc(MEM_CLUSTER, sizeof *p);
     *p = (struct tls_post){.post.run = tls_arrives, .tls = made};
     if (cluster_post(&p->post)) {
-        log_notice("bus", "certificates were read anew: links that begin from now on use them");
+        log_notice("bus", "certificates were reloaded: new links use them");
         return;
     }
     tls_context_free(made);

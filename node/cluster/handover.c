@@ -60,7 +60,7 @@ bool handover__is_stopping(void)
 static const char *obstacle(struct loop *l, const struct group_status *s)
 {
     if (!membership_peer(l, s->successor).connected) return "no in-sync replica can take over";
-    if (!membership_reaches_majority(l)) return "the control log has no majority";
+    if (!membership_reaches_majority(l)) return "most of the Raft voters cannot be reached";
     return NULL;
 }
 

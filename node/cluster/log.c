@@ -140,8 +140,7 @@ static bool open_part(struct worker *w)
     if (rc == RC_OK) return true;
     cluster_bus_free();
     log_warning("start", "%s: %s",
-                config.cluster_enabled ? "cannot begin cluster mode"
-                                       : "cannot open the control log",
+                config.cluster_enabled ? "cannot begin cluster mode" : "cannot open the Raft log",
                 why[0] != '\0' ? why : rc_text(rc));
     return false;
 }
@@ -291,7 +290,7 @@ static bool claim_slots(struct worker *w)
                                         .group = w->map->groups[w->map->nodes[w->map_me].group].id};
     c->ok = c->slots == 0;
     if (!c->ok) {
-        log_notice("start", "%u slots have keys and no owner: taken", c->slots);
+        log_notice("start", "%u slots have keys and no owner: this node takes them", c->slots);
         loop_post(control.loop, &c->post);
         while (!c->done)
             reactor_turn(&w->shard.reactor, true);
@@ -327,7 +326,7 @@ bool cluster__move_log_to_thread(struct worker *w, char *why_out, size_t why_byt
     config.cluster_enabled = false; /* Keeps slot maps from being handed out. */
     cluster__drop_map();
     if (open_solo(w, why, sizeof why) != RC_OK)
-        log_warning("cluster", "cannot open the control log again: %s", why);
+        log_warning("cluster", "cannot open the Raft log again: %s", why);
     return false;
 }
 

@@ -200,7 +200,7 @@ def test_what_is_too_much_is_refused_at_once(node, root):
     refuse("at most 2048 rules", "alice", *["+@all", "-@all"] * 5000)
     refuse("at most 2048 rules", "alice", *["()"] * 400)
     refuse("longer than 512 bytes", "a" * 513, "on")
-    refuse("longer than 16384 bytes", "alice", ">" + "x" * 16385)
+    refuse("at most 16384 bytes", "alice", ">" + "x" * 16385)
     assert root.call("ACL", "SETUSER", "\u00fcmit\U0001f600\x7f", "on", ">" + "x" * 16384, "~\u00fc*", "+get") == b"OK"
     with as_user(node, "\u00fcmit\U0001f600\x7f", "x" * 16384) as c:
         assert c.call("GET", "\u00fcber") is None and c.call_raw("GET", "uber").startswith(b"-NOPERM")
@@ -290,7 +290,7 @@ def test_aclfile(tmp_path):
 
 def test_a_start_that_would_have_other_users_is_refused(tmp_path):
     users, config = tmp_path / "users.acl", tmp_path / "moon.conf"
-    for text, said in (("user a on", "users are in aclfile, or in lines 'user', not in both"), ("", "No such file")):
+    for text, said in (("user a on", "define users either in aclfile or in 'user' lines, not in both"), ("", "No such file")):
         config.write_text(f"{text}\naclfile {users}\nport 0\ndir {tmp_path}\n")
         done = subprocess.run([moon_binary(), config], capture_output=True, text=True, check=False, timeout=60)
         assert done.returncode == 1 and said in done.stderr + done.stdout

@@ -61,7 +61,7 @@ def test_a_node_challenges_who_connects(io):
             assert (version, kind) == (1, 1) and len(body) == 2 + 16 + 4
             s.sendall(b"PING\r\n" * 5)
             assert read_frame(s) is None
-        wait_log(node, r"refused \(bad-frame\): what it sends are no frames of this bus")
+        wait_log(node, r"refused \(bad-frame\): it does not speak the cluster bus protocol")
         with node.client() as c:  # clients do not notice
             assert c.call("PING") == b"PONG"
 
@@ -110,7 +110,7 @@ def test_certificates_change_while_it_runs(certs):
         wait_log(node, "certificates are not changed: certificate does not fit key|certificates are not changed: key")
         assert serial(certs, bus, second) == before
         assert c.call("CONFIG", "SET", "tls-cert-file", second[0], "tls-key-file", second[1]) == b"OK"
-        wait_log(node, "certificates were read anew")
+        wait_log(node, "certificates were reloaded")
         until(lambda: serial(certs, bus, second) != before, pause=0.02)
 
 

@@ -719,7 +719,7 @@ def test_slots_that_have_keys_are_taken_at_a_start(tmp_path):
         slots = {c.call("CLUSTER", "KEYSLOT", f"k{i}") for i in range(100)}
         owned = {slot for first, last, *_ in c.call("CLUSTER", "SLOTS") for slot in range(first, last + 1)}
         assert owned == slots
-        assert b"slots have keys and no owner: taken" in open(moon.log_path, "rb").read()
+        assert b"slots have keys and no owner: this node takes them" in open(moon.log_path, "rb").read()
         c.call("CONFIG", "SET", "cluster-require-full-coverage", "no")
         assert c.call("GET", "k7") == b"7"
 

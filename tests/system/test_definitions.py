@@ -221,7 +221,7 @@ def test_what_a_joining_node_has_is_merged_or_set_aside():
         assert node.call("FT.SEARCH", "other", "@n:{x}") == [0] and joiner.call("FCALL", "one", 0) == 1
         aside = {entry[3]: entry for entry in node.call("CLUSTER", "DEFINITIONS", "ASIDE")}
         assert set(aside) == {b"fired", b"one", b"clash"} and aside[b"one"][5].decode() == joiner.id
-        assert "otherwise than the cluster" in node.log() and "set aside" in moonctl(node, "doctor").stdout
+        assert "differently from the cluster" in node.log() and "set aside" in moonctl(node, "doctor").stdout
         for name in (b"one", b"fired"):
             node.call(*aside[name][7])
         assert joiner.call("FCALL", "one", 0) == 2 and logs_in(joiner, "fired", "pw")

@@ -137,7 +137,7 @@ def test_a_restarted_primary_redirects_while_it_loads():
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("first, why", [("group", "no in-sync replica"), ("others", "the control log has no majority")])
+@pytest.mark.parametrize("first, why", [("group", "no in-sync replica"), ("others", "most of the Raft voters cannot be reached")])
 def test_a_stop_does_not_wait_for_a_handover_that_cannot_be(first, why):
     with one_group(others=3, args=["--cluster-lease-time", "30000"]) as cluster:
         primary, _ = in_sync(cluster.group)

@@ -218,7 +218,7 @@ static void test_what_speaks_something_else(void **state)
     int fd = raw_open(&f, 0);
     raw_send(fd, "*1\r\n$4\r\nPING\r\n*1\r\n$4\r\nPING\r\n", 28);
     expect_closed(&f, fd);
-    end(&f, BUS_REFUSED_FRAME, "what it sends are no frames of this bus");
+    end(&f, BUS_REFUSED_FRAME, "it does not speak the cluster bus protocol");
     begin(&f);
     fd = raw_open(&f, 0);
     raw_send(fd, tls, sizeof tls);
@@ -255,10 +255,10 @@ static void test_an_earlier_life(void **state)
         say_hello(&h, fd[i]);
         if (i == 0) assert_true(raw_await(&f, fd[i], BUS_HELLO_OK, NULL));
     }
-    expect_rejected(&f, fd[1], "an earlier life");
+    expect_rejected(&f, fd[1], "an outdated incarnation");
     assert_int_equal(f.at[0].downs, 0);
     raw_close(fd[0]);
-    end(&f, BUS_REFUSED_INCARNATION, "an earlier life of a node that has a later one");
+    end(&f, BUS_REFUSED_INCARNATION, "an outdated incarnation of a node that has since restarted");
 }
 
 static void test_nodes_that_are_not_admitted(void **state)
@@ -426,7 +426,7 @@ static void test_half_messages_of_many_nodes(void **state)
     busfix_steps(&f, 50);
     assert_int_equal(busfix_stats(&f, 0).assembly_bytes, 0);
     busfix_close(&f);
-    assert_int_equal(log_caught(&f, "no memory for half received messages is left"), 1);
+    assert_int_equal(log_caught(&f, "too much memory is held by partly received messages"), 1);
 }
 
 static void test_too_many_guests(void **state)

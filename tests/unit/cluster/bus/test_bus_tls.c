@@ -162,8 +162,8 @@ static void test_a_certificate_of_another_node(void **state)
     start(&w, 1, &w.certs, id_name(&w, 3, name, sizeof name),
           "*"); /* it lets anybody in, we do not */
     expect_refused(&w, BUS_REFUSED_NAME,
-                   "its certificate is made out to 0404040404040404040404040404040404040404, and "
-                   "it says it is node 0202");
+                   "its certificate was issued to 0404040404040404040404040404040404040404, but "
+                   "it claims to be node 0202");
     world_close(&w);
 }
 
@@ -174,7 +174,7 @@ static void test_a_certificate_of_nobody(void **state)
     if (!world_open(&w)) skip();
     start_good(&w, 0);
     start(&w, 1, &w.certs, NULL, "*");
-    expect_refused(&w, BUS_REFUSED_NAME, "its certificate is made out to nobody");
+    expect_refused(&w, BUS_REFUSED_NAME, "its certificate was issued to nobody");
     world_close(&w);
 }
 

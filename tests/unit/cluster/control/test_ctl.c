@@ -320,7 +320,7 @@ static void test_no_more_calls_than_the_log_remembers(void **state)
         bool taken = ctl_propose(w.ctl, &many[i].call, TOPO_RESERVE, &one, &why);
         assert_int_equal(taken, i < RAFT_SESSION_WINDOW - 1);
     }
-    assert_string_equal(why, "too many changes are under way");
+    assert_string_equal(why, "too many changes are in progress: try again");
     turn_until(&w, &many[RAFT_SESSION_WINDOW - 2].done);
     end(&w);
 }
