@@ -20,10 +20,10 @@ enum def_kind {
     DEF_INDEX = 'i',   /* The arguments of FT.CREATE. */
     /* "", the cluster secret, the previous secret, and a permanent name of the cluster. */
     DEF_SECRET = 'k',
-    /* Occurs only under DEF_DROPPED, for a password that a user once had. */
     /* "default", its new hash, its old hashes, and the ids of the members that have yet to
      * restart. */
     DEF_ROTATION = 'o',
+    /* Occurs only under DEF_DROPPED, for a password that a user once had. */
     DEF_PASSWORD = 'p',
     DEF_RULE = 'r',      /* A key prefix and its retention in milliseconds. */
     DEF_SYNONYMS = 's',  /* The index, then the sorted "group\0word" entries of one bucket. */
