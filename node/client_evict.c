@@ -76,8 +76,8 @@ static void close_largest(struct worker *w)
 {
     struct conn *c = state_of(w)->largest_conn;
     log_notice("net",
-               "closing client id=%llu addr=%s, which uses the most memory (%llu bytes): all use "
-               "more than maxmemory-clients",
+               "closing client id=%llu addr=%s, which uses the most memory (%llu bytes): all "
+               "clients together exceed maxmemory-clients",
                (unsigned long long)c->id, c->peer, (unsigned long long)state_of(w)->largest);
     conn_close_now(c);
     atomic_fetch_add_explicit(&evicted, 1, memory_order_relaxed);

@@ -182,7 +182,7 @@ const char *commands_rename(struct bytes from, struct bytes to)
         take_all_names(spec);
         return NULL;
     }
-    if (commands_find(to) != NULL) return "there is a command of the new name";
+    if (commands_find(to) != NULL) return "a command with the new name already exists";
     struct other_name *other = mem_alloc(MEM_NODE, sizeof *other + to.len);
     *other = (struct other_name){.next = other_names, .spec = spec, .len = to.len};
     memcpy(other->text, to.data, to.len);
@@ -221,7 +221,7 @@ bool commands_is_secret(const struct request *rq, uint32_t i)
     if (s->from == SECRETS_NONE || i < s->from) return false;
     if (!s->command) return s->holds == NULL || s->holds(rq->argv, i);
     if (i == s->from) return false;
-    /* An inner command that is unknown, or holds yet another one, shows no arguments. */
+    /* Hide all arguments of an inner command that is unknown or wraps yet another one. */
     struct request inner = {.argv = rq->argv + s->from, .argc = rq->argc - s->from};
     inner.spec = commands_find_call(inner.argv, inner.argc);
     return inner.spec == NULL || inner.spec->secrets.command ||

@@ -165,7 +165,7 @@ void conn__move(struct conn *c, struct worker *to)
     enum rc rc = io_stream_open(to->shard.io, &c->stream, c->stream.fd);
     if (rc != RC_OK) {
         rc = io_stream_open(from->shard.io, &c->stream, c->stream.fd);
-        assert(rc == RC_OK); /* it takes the place that it has just left */
+        assert(rc == RC_OK); /* The stream reuses the slot that it has just left. */
         return;
     }
     delist(c);

@@ -57,7 +57,9 @@ static bool choose_cpus(cpu_set_t *cpus)
         return false; /* Unreachable: the setting was validated. */
     if (cpu_may_choose()) return true;
     if (asked)
-        log_warning("start", "server-cpulist: a filter of system calls forbids to choose CPUs");
+        log_warning(
+            "start",
+            "server-cpulist is ignored: a system call filter forbids setting the CPU affinity");
     return false;
 }
 
@@ -70,7 +72,7 @@ static void pin(pthread_t thread, uint32_t index, const cpu_set_t *cpus)
     for (size_t cpu = 0; cpu < CPU_SETSIZE && node.shards <= (uint32_t)CPU_COUNT(cpus); cpu++)
         if (CPU_ISSET(cpu, cpus) && seen++ % node.shards != index) CPU_CLR(cpu, &own);
     int err = pthread_setaffinity_np(thread, sizeof own, &own);
-    if (err != 0) log_warning("start", "shard %u does not get its CPU: %s", index, strerror(err));
+    if (err != 0) log_warning("start", "cannot pin shard %u to its CPU: %s", index, strerror(err));
 }
 
 static bool enter_dir(void)
@@ -182,7 +184,7 @@ static void reload(void)
 {
     notify_service("RELOADING=1\nMONOTONIC_USEC=%llu",
                    (unsigned long long)clock_mono_ns(&clock_real) / 1000);
-    log_notice("start", "SIGHUP received: the log file is opened anew");
+    log_notice("start", "SIGHUP received: reopening the log file");
     notify_service("READY=1");
 }
 
@@ -314,7 +316,7 @@ static bool serve(struct io *io, const sigset_t *signals)
         log_ready();
         wait_for_stop(signals);
     }
-    notify_service("STOPPING=1\nSTATUS=Writing the log to its end");
+    notify_service("STOPPING=1\nSTATUS=Flushing the WAL");
     FOR_PARTS(p, stop)
     p->stop();
     stop_shards();
@@ -346,7 +348,7 @@ int main(int argc, char **argv)
     struct io_opts file_io = {.kind = IO_EPOLL, .entries = 8, .buffers = 8, .buffer_bytes = 4096};
     enum rc rc = io_open(&file_io, &io, &unused);
     if (rc != RC_OK) {
-        log_warning("start", "cannot start the thread that reads files: %s", rc_text(rc));
+        log_warning("start", "cannot set up I/O for reading the data files: %s", rc_text(rc));
         return 1;
     }
     FOR_PARTS(p, run_tool)

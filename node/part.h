@@ -212,9 +212,10 @@ static inline bool parts_pending(const struct worker *w)
         if ((*asks)(w)) return true;
     return false;
 }
-bool parts_init(void);             /* Runs the `init` hooks. A failure has been logged. */
+bool parts_init(void); /* Runs the `init` hooks. On failure it logs why and returns false. */
 void parts_make(struct worker *w); /* Allocates the modules' states. Main thread only. */
-bool parts_open(struct worker *w); /* Runs the `open` hooks. A failure has been logged. */
+/* Runs the `open` hooks. On failure it logs why and returns false. */
+bool parts_open(struct worker *w);
 bool parts_let_move(struct conn *c);
 void parts_enter_cluster(void);
 bool parts_owe(const struct worker *w);

@@ -232,7 +232,7 @@ static void complain(struct conn *c, const char *why)
         return;
     }
     log_warning("tls", "closing client addr=%s: %s%s", c->peer, why,
-                all->silent > 0 ? " (and others before it)" : "");
+                all->silent > 0 ? " (earlier TLS failures were not logged)" : "");
     all->complained_ms = now;
     all->silent = 0;
 }

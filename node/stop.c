@@ -199,8 +199,8 @@ static void finish_answers(struct worker *w)
         if (reactor_mono_ms(r) >= until_ms) {
             refuse_writes();
             log_warning("stop",
-                        "shard %u: answers of other shards are still owed after %u s "
-                        "(shutdown-timeout): given up",
+                        "shard %u: requests are still in flight after %u s (shutdown-timeout): "
+                        "stopping without their replies",
                         w->index, config.shutdown_timeout_s);
             return;
         }
@@ -321,7 +321,7 @@ void node_abandon(const char *why)
     while (atomic_load(&node.stop_logs) + 1 < node.shards &&
            clock_mono_ns(&clock_real) - begin_ns < OTHERS_MS * UINT64_C(1000000))
         (void)nanosleep(&moment, NULL);
-    log_warning("stop", "%s: the process ends with it, and its changes are lost", why);
+    log_warning("stop", "%s: exiting without waiting for it, so its changes are lost", why);
     if (config.pidfile[0] != 0) (void)unlink(config.pidfile);
     sync(); /* The WALs are only in the page cache, and the machine may be shutting down too. */
     _exit(0);

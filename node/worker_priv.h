@@ -18,8 +18,9 @@ struct worker *worker_new(uint32_t index);
 /* Creates the rings for a's requests to b and for b's answers. */
 void worker_link(struct worker *a, struct worker *b);
 void *worker_main(void *worker_start);
-void worker__stop(struct worker *w);     /* Runs the shutdown sequence (stop.c). */
-bool worker__open_log(struct worker *w); /* Opens the worker's WAL. A failure has been logged. */
+void worker__stop(struct worker *w); /* Runs the shutdown sequence (stop.c). */
+/* Opens the worker's WAL. On failure it logs why and returns false. */
+bool worker__open_log(struct worker *w);
 /* Opens w's WAL while the node is serving and w is paused. dir_fd comes from journal_dir_open(). */
 void worker__begin_log(struct worker *w, int dir_fd);
 /* Like worker_policy_changed(), but with an explicit fsync policy instead of the setting. */
@@ -33,8 +34,8 @@ void worker__fail_gated(struct worker *w);
  * answer from memory, which INFO reports as newer than the disk. */
 void worker__give_up_gates(struct worker *w);
 
-/* Starts accepting on worker 0, which assigns connections round robin. A failure has been
- * logged. */
+/* Starts accepting on worker 0, which assigns connections round robin. On failure it logs why
+ * and returns false. */
 bool listen__open(struct worker *w);
 /* Closes the listeners, including those that were only bound. */
 void listen__close(struct worker *w);

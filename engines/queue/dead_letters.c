@@ -158,7 +158,7 @@ static const char *replay_entry(struct exec *x, struct bytes key, struct db_key 
         bytes += pairs[i].len + pairs[i + 1].len + 10;
     }
     if (!exec_try_reserve(x, bytes))
-        return "OOM out of memory: the allocator refused to buffer this write for the log";
+        return "OOM out of memory: the allocator refused to buffer this write for the WAL";
     struct queue_edit e;
     bool opened = queue_open_existing(&e, x, key);
     assert(opened); /* the caller has looked */

@@ -224,6 +224,6 @@ void busy_listen(void)
 bool busy_stops(bool wrote)
 {
     if (!atomic_load(&node.stopping)) return false;
-    if (wrote) node_abandon("a script that has written does not end");
+    if (wrote) node_abandon("a script that has already written is still running");
     return true;
 }

@@ -212,7 +212,7 @@ void dispatch__count_call(struct worker *w, const struct request *rq, uint64_t t
                           uint64_t reply_bytes);
 /* Finishes a reply that shard_run() wrote for c. */
 void dispatch__reply_end(struct worker *w, struct conn *c, const struct reply *reply, size_t start);
-#define ERR_WAIT_NOMEM "OOM no memory for waiting"
+#define ERR_WAIT_NOMEM "OOM no memory to let the command wait for its keys. Retry later"
 
 /* ---- merge.c */
 /* Writes the reply and frees the merge. All parts must have arrived. */

@@ -23,7 +23,7 @@
 
 #define KEEP_BYTES 4096u /* A queue buffer up to this size is kept for the next transaction. */
 #define ABORTED "EXECABORT Transaction discarded because of"
-#define NO_MEMORY_TO_WAIT "OOM out of memory: the allocator refused to let it wait for its keys"
+#define NO_MEMORY_TO_WAIT "OOM no memory to let the transaction wait for its keys. Retry later"
 
 struct body {
     size_t log_bytes;
@@ -214,8 +214,8 @@ static bool may_queue(struct worker *w, const struct request *rq, struct reply *
         return false;
     }
     if ((rq->spec->flags & CMD_ONE_IN_MULTI) && rq->argc > 2) {
-        reply_error(reply, "ERR Inside a transaction this command takes one channel: each is "
-                           "answered by itself");
+        reply_error(reply, "ERR Inside a transaction this command takes one channel, because each "
+                           "channel gets its own reply. Queue one command per channel");
         return false;
     }
     if (shard_admit(&w->shard, rq->spec->flags | CMD_DENYOOM, shard_log_bytes(rq), reply))
@@ -1038,11 +1038,11 @@ static void run_discard(struct call *call)
 #define FLAGS (CMD_NOSCRIPT | CMD_LOADING | CMD_STALE)
 #define QUICK (FLAGS | CMD_FAST | CMD_ALLOW_BUSY)
 static const struct cmd_spec rows[] = {
-    {.name = "DISCARD", .run_conn = run_discard, .arity = 1, .flags = QUICK | CMD_AT_ONCE, ROW, .preset = PRESET_SESSION, .proxy = VIA_DISCARD, .traits = TRAIT_ENDS_MULTI, .since = "2.0.0", .complexity = "O(N), N the number of queued commands", .summary = "Forgets a transaction and what is watched.", .syntax = ""},
+    {.name = "DISCARD", .run_conn = run_discard, .arity = 1, .flags = QUICK | CMD_AT_ONCE, ROW, .preset = PRESET_SESSION, .proxy = VIA_DISCARD, .traits = TRAIT_ENDS_MULTI, .since = "2.0.0", .complexity = "O(N), N the number of queued commands", .summary = "Discards the queued commands and unwatches all keys.", .syntax = ""},
     {.name = "EXEC", .run_conn = multi__exec, .arity = 1, .flags = FLAGS | CMD_SKIP_SLOWLOG | CMD_AT_ONCE, ROW, .preset = PRESET_SESSION, .proxy = VIA_EXEC, .traits = TRAIT_RUNS_MULTI | TRAIT_ENDS_MULTI, .since = "1.2.0", .complexity = "Depends on the commands in the transaction", .summary = "Runs the queued commands, unless a watched key changed.", .syntax = ""},
     {.name = "MULTI", .run_conn = run_multi, .arity = 1, .flags = QUICK | CMD_AT_ONCE, ROW, .preset = PRESET_SESSION, .txn = IN_TXN_NESTED, .traits = TRAIT_BEGINS_MULTI | TRAIT_KEEPS_CACHING, .since = "1.2.0", .complexity = "O(1)", .summary = "Begins a transaction: commands are queued until EXEC.", .syntax = ""},
-    {.name = "UNWATCH", .run_conn = watch__run_unwatch, .arity = 1, .flags = QUICK, ROW, .preset = PRESET_SESSION, .proxy = VIA_UNWATCH, .since = "2.2.0", .complexity = "O(1)", .summary = "Forgets what is watched.", .syntax = ""},
-    {.name = "WATCH", .run_conn = watch__run, .arity = -2, .flags = CMD_NO_VALUE | QUICK | CMD_AT_ONCE, ROW, .keys = {1, -1, 1}, .key_flags = KEY_RO, .preset = PRESET_ADMIN, .txn = IN_TXN_NESTED, .workspace = IN_WS_KEYS, .proxy = VIA_WATCH, .traits = TRAIT_ASKS_SHARDS, .since = "2.2.0", .complexity = "O(1) for every key", .summary = "Lets the next EXEC run nothing if one of the keys changes before.", .syntax = "key [key ...]"},
+    {.name = "UNWATCH", .run_conn = watch__run_unwatch, .arity = 1, .flags = QUICK, ROW, .preset = PRESET_SESSION, .proxy = VIA_UNWATCH, .since = "2.2.0", .complexity = "O(1)", .summary = "Unwatches all keys.", .syntax = ""},
+    {.name = "WATCH", .run_conn = watch__run, .arity = -2, .flags = CMD_NO_VALUE | QUICK | CMD_AT_ONCE, ROW, .keys = {1, -1, 1}, .key_flags = KEY_RO, .preset = PRESET_ADMIN, .txn = IN_TXN_NESTED, .workspace = IN_WS_KEYS, .proxy = VIA_WATCH, .traits = TRAIT_ASKS_SHARDS, .since = "2.2.0", .complexity = "O(1) for every key", .summary = "Makes the next EXEC abort if one of the keys changes first.", .syntax = "key [key ...]"},
 };
 // clang-format on
 

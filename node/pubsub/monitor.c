@@ -144,7 +144,7 @@ static void run_monitor(struct call *c)
 
 // clang-format off
 static const struct cmd_spec rows[] = {
-    {.name = "MONITOR", .run_conn = run_monitor, .arity = 1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .traits = TRAIT_MONITORS, .since = "1.0.0", .complexity = "O(1); then each command costs a line", .summary = "Tells the connection of every command that runs.", .syntax = ""},
+    {.name = "MONITOR", .run_conn = run_monitor, .arity = 1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .traits = TRAIT_MONITORS, .since = "1.0.0", .complexity = "O(1); then each command costs a line", .summary = "Streams every command that runs to this connection.", .syntax = ""},
 };
 // clang-format on
 

@@ -115,9 +115,8 @@ static bool start_command(struct queue *q, const struct db_key *key, struct byte
     struct worker *w = worker_self();
     struct session session = {.db = key->db, .proto = 2};
     if (!acl_become(&session, user)) {
-        log_warning(
-            "queue",
-            "a trigger did not run: its user is deleted or off. Set it again with MQ TRIGGER");
+        log_warning("queue", "a trigger did not run: its user was deleted or disabled. Set it "
+                             "again with MQ TRIGGER");
         return true;
     }
     struct trigger_run *run = q->trigger_run == NULL ? take_run(q->trigger_depth + 1) : NULL;
@@ -161,7 +160,8 @@ void queue_trigger_schedule(struct queue_edit *e, int64_t ready_ms)
     uint32_t depth = depth_of_asker();
     if (depth >= DEPTH_MAX) {
         log_warning("queue",
-                    "%u triggers in a row have pushed messages: the next one does not fire",
+                    "%u triggers in a row have pushed messages, which looks like a loop: the next "
+                    "one does not fire",
                     DEPTH_MAX);
         return;
     }
@@ -305,7 +305,7 @@ void queue_run_trigger(struct exec *x)
     } else {
         reply_error(
             x->reply,
-            "ERR a trigger may take 64 KiB: load a long script as a function, and use FCALL");
+            "ERR a trigger is limited to 64 KiB: load a long script as a function, and use FCALL");
     }
     queue_close(&e, "mq-trigger");
 }
@@ -314,10 +314,10 @@ void queue_run_trigger(struct exec *x)
 static const struct cmd_spec subs[] = {
     {.name = "TRIGGER", .run = queue_run_trigger, .arity = -4, .flags = CMD_WRITE | CMD_DENYOOM, .key_flags = KEY_RW | KEY_UPDATE,
      .keys = {2, 2, 1}, .spread = SPREAD_KEY, .acl = ACL_STREAM, .group = "queue", .since = "1.0.0", .preset = PRESET_DATA, .txn = IN_TXN_REFUSED, .secrets = {.from = 5, .command = true},
-     .complexity = "O(1)", .summary = "Has a message published, or a command run, after pushes.",
+     .complexity = "O(1)", .summary = "Sets a trigger that publishes a message or runs a command after pushes.",
      .syntax = "key <message | CMD count arg [arg ...]> [DEBOUNCE milliseconds]"},
     {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN, .group = "queue", .since = "1.0.0", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT,
-     .complexity = "O(1)", .summary = "Tells what the subcommands of MQ do.", .syntax = ""},
+     .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
 };
 // clang-format on
 static const struct cmd_spec rows[] = {{.name = "MQ", .subs = subs, .subs_count = COUNT_OF(subs)}};

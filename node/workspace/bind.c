@@ -57,8 +57,8 @@ static const char *confine(struct request *rq, struct bytes scope, struct arena 
 {
     if (!workspace_allows(rq->spec))
         (void)snprintf(refusal, sizeof refusal,
-                       "NOPERM '%s' is not allowed in a workspace: it reaches beyond it. Use a "
-                       "connection that is not bound to one",
+                       "NOPERM '%s' is not allowed in a workspace: it is not limited to the "
+                       "workspace's data. Use a connection that is not bound to one",
                        commands_full_name(rq->spec));
     else if (!workspace__rewrite(rq, scope, arena))
         (void)snprintf(refusal, sizeof refusal,

@@ -379,9 +379,9 @@ bool engine_apply(struct shard *s, const struct journal_unit *u, const char **wh
                                .log = u->log,
                                .logs = u->logs};
     if (h == NULL || h->engine->apply == NULL)
-        *why_out = "a unit of an engine that this version does not have";
+        *why_out = "a WAL record of an engine that this version does not have";
     else if (h->engine->apply(h->state, &unit) != RC_OK)
-        *why_out = "a unit that its engine cannot read";
+        *why_out = "a WAL record that its engine cannot read";
     else
         return true;
     return false;

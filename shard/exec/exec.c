@@ -721,7 +721,7 @@ void exec__reply_refused(struct reply *reply, enum rc rc)
 {
     if (rc == RC_NOMEM)
         reply_error(reply,
-                    "OOM out of memory: the allocator refused to buffer this write for the log");
+                    "OOM out of memory: the allocator refused to buffer this write for the WAL");
     else
         reply_errorf(
             reply,

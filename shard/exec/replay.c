@@ -104,7 +104,7 @@ static const char *set_unit(struct run *r, struct journal_unit *u, struct bytes 
     const struct shard *s = x->shard;
     x->parts = r->parts;
     x->parts_count = 0;
-    if (u->opcode == OP_SOME && !unwrap(r, u)) return "a unit about no such slots";
+    if (u->opcode == OP_SOME && !unwrap(r, u)) return "a WAL record with a malformed list of slots";
     const struct cmd_spec *spec = u->opcode < s->opcodes ? s->by_opcode[u->opcode] : NULL;
     if (u->opcode == OP_EFFECT) spec = &engine__effect_spec;
     if (spec == NULL) return "an opcode this version does not know";
@@ -228,7 +228,8 @@ static enum rc apply_command(struct shard *s, struct run *r, struct journal_unit
  * record. */
 static enum rc apply_engine(struct shard *s, const struct journal_unit *u, struct buf *why)
 {
-    const char *bad = "a unit of an engine about all slots, from another number of shards";
+    const char *bad =
+        "an engine's WAL record for all slots, written with a different number of shards";
     struct journal_head head = {
         .opcode = u->opcode, .slot = u->slot, .db = u->db, .engine = u->engine};
     enum rc rc = shard_may_run(s, CMD_WRITE, log_bytes(u));
@@ -392,7 +393,7 @@ static bool replay_unit(void *ctx, const struct journal_unit *unit)
     arena_rewind(&s->scratch, mark);
     db_keep_up(s->ks, 0);
     p->units++;
-    if (p->reply.errored) p->bad = "a unit that its command refuses";
+    if (p->reply.errored) p->bad = "a WAL record whose command fails";
     return p->bad == NULL;
 }
 

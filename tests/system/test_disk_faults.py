@@ -157,7 +157,7 @@ def test_a_full_disk(small_disk, io, shards, fsync):
             before = {key: c.call("GET", key) for key in keys}
             for key in keys:
                 assert before[key].startswith(b"%d:" % model[key]) and before[key].endswith(b"!"), key
-            assert "log 0 is writable again" in node.log_tail()
+            assert "shard 0 is writable again" in node.log_tail()
         assert node.stop() == 0
         assert log_is_whole(data)
         with start_moon(shards=shards, io=io, appendonly="yes", folder=str(data), args=args) as again, again.client() as c:

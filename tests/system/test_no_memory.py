@@ -6,7 +6,7 @@ from moonlib.planted import fixture_plant  # noqa: F401 (fixture)
 from moonlib.resp import encode
 from moonlib.server import start_moon
 
-REFUSED = b"OOM no memory for waiting"
+REFUSED = b"OOM no memory to let the command wait for its keys. Retry later"
 REQUESTS = {"RENAME": [("RENAME", "a2", "b2")], "BLMOVE": [("BLMOVE", "a2", "b2", "LEFT", "LEFT", "0.1")],
             "EVAL": [("EVAL", "return 1", "2", "a2", "b2")], "EXEC": [("MULTI",), ("GET", "a2"), ("GET", "b2"), ("EXEC",)]}
 
