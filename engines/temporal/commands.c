@@ -232,7 +232,7 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(N), N the rules", .summary = "Returns the retention rules of this database with their horizons.", .syntax = ""},
     {.name = "TEMPORAL.SNAPSHOT_AT", .run_conn = history_run_snapshot, .arity = -1, .flags = CMD_READONLY | CMD_NOSCRIPT | CMD_NO_MULTI,
      .spread = SPREAD_CONN, OF_TEMPORAL, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT,
-     .complexity = "O(1)", .summary = "Returns a time that lies after all earlier writes and before all later ones.", .syntax = ""},
+     .complexity = "O(1)", .summary = "Returns a time that is after all earlier writes and before all later ones.", .syntax = ""},
 };
 // clang-format on
 const struct cmd_table history_commands = {.rows = rows, .count = COUNT_OF(rows)};

@@ -212,9 +212,9 @@ static void run_set_disable_deny_scripts(struct call *c)
 // clang-format off
 static const struct cmd_spec subs[] = {
     {.name = "DIGEST", .run_conn = run_digest, .arity = 2, DEBUG_ASKS, .preset = PRESET_ADMIN, .complexity = "O(N), N the number of elements of all values", .summary = "Returns a signature of all keys.", .syntax = ""},
-    {.name = "PAUSE-CRON", .run_conn = run_pause_cron, .arity = 3, DEBUG_ROW, .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .complexity = "O(1)", .summary = "Stops what is done once a second, or lets it go on.", .syntax = "<0 | 1>"},
+    {.name = "PAUSE-CRON", .run_conn = run_pause_cron, .arity = 3, DEBUG_ROW, .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .complexity = "O(1)", .summary = "Pauses or resumes the node's periodic tasks.", .syntax = "<0 | 1>"},
     {.name = "PROTOCOL", .run_conn = run_protocol, .arity = 3, DEBUG_ROW, .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .complexity = "O(1)", .summary = "Replies with a value of a type of the protocol.", .syntax = "type"},
-    {.name = "SET-DISABLE-DENY-SCRIPTS", .run_conn = run_set_disable_deny_scripts, .arity = 3, DEBUG_ROW, .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .complexity = "O(1)", .summary = "Lets scripts call commands that they must not, or not any more.", .syntax = "<0 | 1>"},
+    {.name = "SET-DISABLE-DENY-SCRIPTS", .run_conn = run_set_disable_deny_scripts, .arity = 3, DEBUG_ROW, .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .complexity = "O(1)", .summary = "Allows or forbids scripts to call commands that are normally denied to them.", .syntax = "<0 | 1>"},
 };
 static const struct cmd_spec rows[] = {{.name = "DEBUG", .subs = subs, .subs_count = COUNT_OF(subs)}};
 // clang-format on

@@ -140,7 +140,7 @@ static const struct cmd_spec subs[] = {
     {.name = "DEFINITIONS", .run_conn = run_definitions, .arity = -3, ADMIN, .complexity = "O(N), N the definitions", .tips = "nondeterministic_output",
      .summary = "Shows or removes the settings of the whole cluster, and the definitions that a merge has set aside.", .syntax = "<SETTINGS | UNSET name | ASIDE | DISCARD | LOCAL>"},
     {.name = "ROTATESECRET", .run_conn = run_rotate_secret, .arity = 2, ADMIN, .complexity = "O(1)",
-     .summary = "Draws a new secret for the members of the cluster. The one before it stays valid.", .syntax = ""},
+     .summary = "Generates a new secret for the cluster's members. The previous one stays valid.", .syntax = ""},
 };
 static const struct cmd_spec rows[] = {
     {.name = "CLUSTER", .subs = subs, .subs_count = COUNT_OF(subs)},

@@ -378,8 +378,8 @@ static void run_apply(struct exec *x)
 #define ASKS(more) .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_MULTI | CMD_STALE | (more), .spread = SPREAD_CONN, OF_CDC
 #define FILTERS "[FORMAT <JSON | RESP>] [MATCH prefix] [DB index]"
 static const struct cmd_spec slot_subs[] = {
-    {.name = "ADVANCE", .run_conn = run_advance, .arity = 4, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Moves a slot forward, which releases the log before it.", .syntax = "name cursor"},
-    {.name = "CREATE", .run_conn = run_create, .arity = -3, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Keeps the log from a cursor on, by default from 0; with CLUSTER that of all groups, as one stream.", .syntax = "name [cursor] [CLUSTER]"},
+    {.name = "ADVANCE", .run_conn = run_advance, .arity = 4, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Moves a CDC slot forward, which releases the WAL before it.", .syntax = "name cursor"},
+    {.name = "CREATE", .run_conn = run_create, .arity = -3, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Creates a CDC slot, which retains the WAL from a cursor on (by default 0); with CLUSTER, that of all groups.", .syntax = "name [cursor] [CLUSTER]"},
     {.name = "DROP", .run_conn = run_drop, .arity = 3, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Deletes a slot.", .syntax = "name"},
     {.name = "LIST", .run_conn = run_list, .arity = 2, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(N), N the slots", .summary = "Returns the slots with their state and lag.", .syntax = ""},
     {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .spread = SPREAD_CONN, OF_CDC, .preset = PRESET_ADMIN,
@@ -387,11 +387,11 @@ static const struct cmd_spec slot_subs[] = {
 };
 static const struct cmd_spec rows[] = {
     {.name = "CDC.READ", .run_conn = run_read, .arity = -3, ASKS(CMD_BLOCKING), .complexity = "O(N), N the changes read, on a thread of its own", .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE,
-     .summary = "Returns the changes behind a cursor, and the next cursor.", .syntax = "shard cursor [LIMIT count] [BLOCK milliseconds] " FILTERS},
+     .summary = "Returns the next cursor and the changes after a cursor.", .syntax = "shard cursor [LIMIT count] [BLOCK milliseconds] " FILTERS},
     {.name = "CDC.SUBSCRIBE", .run_conn = run_subscribe, .arity = -3, ASKS(0), .complexity = "O(1)", .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE,
-     .summary = "Has the changes behind a cursor pushed.", .syntax = "shard cursor [CREDIT count] " FILTERS},
+     .summary = "Subscribes to the changes after a cursor.", .syntax = "shard cursor [CREDIT count] " FILTERS},
     {.name = "CDC.ACK", .run_conn = run_ack, .arity = 2, ASKS(0), .complexity = "O(N), N the batches", .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE,
-     .summary = "Confirms pushed changes, which lets more come.", .syntax = "cursor"},
+     .summary = "Acknowledges pushed changes, so that more are sent.", .syntax = "cursor"},
     {.name = "CDC.UNSUBSCRIBE", .run_conn = run_unsubscribe, .arity = 1, ASKS(0), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(1)", .summary = "Ends the pushing of changes.", .syntax = ""},
     {.name = "CDC.PART", .run_conn = run_part, .arity = -4, ASKS(CMD_SKIP_MONITOR | CMD_SKIP_SLOWLOG), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(N), N the changes read, on a thread of its own",
      .summary = "Asks a member for its group's part in a change stream. Only nodes send it.", .syntax = "verb cursor number [argument [argument ...]]"},

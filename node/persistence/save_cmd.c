@@ -227,15 +227,15 @@ static void run_shutdown(struct call *c)
 // clang-format off
 static const struct cmd_spec rows[] = {
     {.name = "BGREWRITEAOF", .run_conn = run_bgrewriteaof, .arity = 1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .complexity = "O(1)", .preset = PRESET_ADMIN,
-     .summary = "Writes all keys anew in the background, so that the log before them can go.", .syntax = ""},
+     .summary = "Writes a checkpoint in the background, so that the WAL before it can be deleted.", .syntax = ""},
     {.name = "BGSAVE", .run_conn = run_bgsave, .arity = -1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_ASYNC_LOADING, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .complexity = "O(1)", .preset = PRESET_ADMIN,
      .summary = "Saves all keys to an RDB file in the background.", .syntax = "[SCHEDULE | CANCEL]"},
     {.name = "LASTSAVE", .run_conn = run_lastsave, .arity = 1, .flags = CMD_LOADING | CMD_STALE | CMD_FAST, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .complexity = "O(1)", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS,
      .summary = "Returns the time of the last RDB file; without one, of the start.", .syntax = "", .tips = "nondeterministic_output"},
     {.name = "SAVE", .run_conn = run_save, .arity = 1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_ASYNC_LOADING | CMD_NO_MULTI, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .complexity = "O(N), N the number of keys", .preset = PRESET_ADMIN,
-     .summary = "Saves all keys to an RDB file, and replies when it is there.", .syntax = ""},
+     .summary = "Saves all keys to an RDB file, and replies when it is written.", .syntax = ""},
     {.name = "SHUTDOWN", .run_conn = run_shutdown, .arity = -1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_NO_MULTI | CMD_ALLOW_BUSY, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .complexity = "O(N), N what is left to write", .preset = PRESET_ADMIN, .traits = TRAIT_STOPS_NODE,
-     .summary = "Writes the log to its end and stops the server.", .syntax = "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]"},
+     .summary = "Flushes the WAL and stops the node.", .syntax = "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]"},
 };
 // clang-format on
 

@@ -303,7 +303,7 @@ static const struct cmd_spec subs[] = {
     {.name = "JMAP", .run_conn = run_ok, .arity = 2, DEBUG_ROW, .spread = SPREAD_CONN, .complexity = "O(1)", .preset = PRESET_ADMIN,
      .summary = "Accepted without effect.", .syntax = ""},
     {.name = "OBJECT", .run = run_object, .arity = 3, DEBUG_ROW, .keys = {2, 2, 1}, .spread = SPREAD_KEY, .preset = PRESET_ADMIN, .proxy = VIA_SLOT,
-     .key_flags = KEY_RO, .complexity = "O(1)", .summary = "Tells how the value of a key is kept.", .syntax = "key"},
+     .key_flags = KEY_RO, .complexity = "O(1)", .summary = "Shows how the value of a key is stored.", .syntax = "key"},
     {.name = "POPULATE", .run = run_populate, .arity = -3, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_PROTECTED | CMD_WRITE | CMD_DENYOOM, .preset = PRESET_ADMIN,
      .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .spread = SPREAD_EVERY_OK, .complexity = "O(N), N the number of keys",
      .summary = "Makes many strings.", .syntax = "count [prefix [size]]"},

@@ -184,7 +184,7 @@ static const struct cmd_spec rows[] = {
      .key_flags = KEY_RO | KEY_ACCESS, .group = "generic", .since = "2.6.0", .complexity = "O(N), N the bytes of the value",
      .tips = "nondeterministic_output", .summary = "Returns the value of a key as bytes for RESTORE.", .syntax = "key"},
     {.name = "RESTORE", RESTORE_ROW, .group = "generic", .flags = CMD_WRITE | CMD_DENYOOM, .since = "2.6.0", .preset = PRESET_DATA, .traits = TRAIT_RESTORES | TRAIT_FROM_NOW | TRAIT_TTL_OPTIONS,
-     .summary = "Makes a key of the bytes that DUMP returned.",
+     .summary = "Creates a key from the bytes that DUMP returned.",
      .history = "3.0.0:Added the `REPLACE` modifier.\n5.0.0:Added the `ABSTTL` modifier.\n5.0.0:Added the `IDLETIME` and `FREQ` options."},
     {.name = "RESTORE-ASKING", RESTORE_ROW, .group = "server", .flags = CMD_WRITE | CMD_DENYOOM | CMD_ASKING, .since = "3.0.0", .preset = PRESET_ADMIN, .traits = TRAIT_RESTORES,
      .summary = "RESTORE into a slot that is on its way here.",

@@ -594,7 +594,7 @@ static const struct cmd_spec rows[] = {
      .tips = "nondeterministic_output"},
     {.name = "HSCAN", .run = run_hscan, .arity = -3, .flags = CMD_READONLY, OF_HASH, .preset = PRESET_DATA,
      READS, .since = "2.8.0", .complexity = "O(1) per call, O(N) for a whole iteration, N the number of fields",
-     .summary = "Returns some fields of a hash with their values, and where to go on.",
+     .summary = "Returns some fields of a hash with their values, and the next cursor.",
      .syntax = "key cursor [MATCH pattern] [COUNT count] [NOVALUES]", .tips = "nondeterministic_output"},
     {.name = "HSET", .element = 2, .run = run_hset, .arity = -4, .flags = CMD_WRITE | CMD_DENYOOM | CMD_FAST, OF_HASH, .preset = PRESET_DATA, .temporal = HISTORY_FIELD_PAIRS, .copy = COPIES_ELEMENTS,
      .opcode = OP_HSET, .key_flags = KEY_RW | KEY_UPDATE, .since = "2.0.0", .complexity = "O(N), N the number of fields given",

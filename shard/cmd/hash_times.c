@@ -565,7 +565,7 @@ static void run_hsetex(struct exec *x)
 
 // clang-format off
 static const struct cmd_spec rows[] = {
-    {.name = "HEXPIRE", .run = run_hexpire, EXPIRES, .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .summary = "Makes fields of a hash expire after so many seconds.",
+    {.name = "HEXPIRE", .run = run_hexpire, EXPIRES, .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .summary = "Sets the TTL of hash fields in seconds.",
      .syntax = "key seconds [NX | XX | GT | LT] " FIELDS},
     {.name = "HEXPIREAT", .run = run_hexpireat, EXPIRES, .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .summary = "Makes fields of a hash expire at a Unix time in seconds.",
      .syntax = "key unix-time-seconds [NX | XX | GT | LT] " FIELDS},
@@ -578,7 +578,7 @@ static const struct cmd_spec rows[] = {
      .since = "8.0.0", .summary = "Returns the values of fields of a hash and sets or removes their expiration.", .syntax = "key [" TIMES " | PERSIST] " FIELDS},
     {.name = "HPERSIST", .run = run_hpersist, .arity = -5, .flags = CMD_WRITE | CMD_FAST, OF_HASH, .opcode = OP_HPERSIST, .key_flags = KEY_RW | KEY_UPDATE, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
      .since = "7.4.0", .summary = "Removes the expiration of fields of a hash.", .syntax = "key " FIELDS},
-    {.name = "HPEXPIRE", .run = run_hpexpire, EXPIRES, .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .summary = "Makes fields of a hash expire after so many milliseconds.",
+    {.name = "HPEXPIRE", .run = run_hpexpire, EXPIRES, .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .summary = "Sets the TTL of hash fields in milliseconds.",
      .syntax = "key milliseconds [NX | XX | GT | LT] " FIELDS},
     {.name = "HPEXPIREAT", .run = run_hpexpireat, EXPIRES, .opcode = OP_HPEXPIREAT, .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .summary = "Makes fields of a hash expire at a Unix time in milliseconds.",
      .syntax = "key unix-time-milliseconds [NX | XX | GT | LT] " FIELDS},

@@ -456,7 +456,7 @@ static const struct cmd_spec rows[] = {
     {.name = "SMEMBERS", .run = run_smembers, .arity = 2, .flags = CMD_READONLY, SET_ROW, .key_flags = KEY_RO | KEY_ACCESS, .preset = PRESET_DATA,
      .since = "1.0.0", .complexity = "O(N), N the number of members", .summary = "Returns all members of a set.", .syntax = "key", .tips = "nondeterministic_output_order"},
     {.name = "SMISMEMBER", .element = 2, .run = run_smismember, .arity = -3, .flags = CMD_READONLY | CMD_FAST, SET_ROW, .key_flags = KEY_RO | KEY_ACCESS, .preset = PRESET_DATA, .copy = COPIES_ELEMENTS,
-     .since = "6.2.0", .complexity = "O(N), N the members given", .summary = "Tells of several members whether each is in a set.", .syntax = "key member [member ...]"},
+     .since = "6.2.0", .complexity = "O(N), N the members given", .summary = "Returns for each given member whether it is in a set.", .syntax = "key member [member ...]"},
     {.name = "SMOVE", .run = run_smove, .arity = 4, .flags = CMD_WRITE | CMD_FAST, .acl = ACL_SET, .keys = {1, 2, 1}, .spread = SPREAD_KEY, .group = "set",
      .key_specs = smove_specs, .key_specs_count = COUNT_OF(smove_specs), .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .copy = COPIES_ELEMENTS, .traits = TRAIT_ADDS_KEY,
      .since = "1.0.0", .complexity = "O(1)", .summary = "Moves a member from one set to another.", .syntax = "source destination member"},

@@ -476,7 +476,7 @@ static const struct cmd_spec rows[] = {
     {.name = "SORT_RO", .run = run_sort_ro, .arity = -2, .flags = CMD_READONLY | CMD_MOVABLE_KEYS, SORTS, .find_keys = find_one_key,
      .key_specs = sort_specs, .key_specs_count = 2, .since = "7.0.0", .preset = PRESET_DATA, .workspace = IN_WS_SORT, .rights = NEEDS_SORT,
      .complexity = "O(N+M*log(M)), N the number of elements, M of those returned",
-     .summary = "Does what SORT does, but for STORE.",
+     .summary = "Sorts like SORT, without the option STORE.",
      .syntax = "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA]"},
 };
 // clang-format on

@@ -474,7 +474,7 @@ static const struct cmd_spec rows[] = {
      .summary = "Removes entries of a stream; returns how many were there.", .syntax = "key id [id ...]"},
     {.name = "XDELEX", .run = run_xdelex, .arity = -5, .flags = CMD_WRITE | CMD_FAST, OF_STREAM, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
      .opcode = OP_XDELEX, .key_flags = KEY_RW | KEY_DELETE, .since = "8.2.0", .complexity = "O(1) for each entry and group",
-     .summary = "Removes entries of a stream, and says what becomes of what groups know of them.",
+     .summary = "Removes entries of a stream, with a choice of how to treat references from consumer groups.",
      .syntax = "key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]"},
     {.name = "XLEN", .run = run_xlen, .arity = 2, .flags = CMD_READONLY | CMD_FAST, OF_STREAM,
      .key_flags = KEY_RO, .since = "5.0.0", .complexity = "O(1)", .preset = PRESET_DATA, .copy = COPIES_LENGTH,

@@ -318,7 +318,7 @@ static void run_xautoclaim(struct exec *x)
 static const struct cmd_spec rows[] = {
     {.name = "XAUTOCLAIM", .run = run_xautoclaim, .arity = -6, OF_GROUP, .key_flags = KEY_RW | KEY_DELETE, .since = "6.2.0",
      .complexity = "O(1) for COUNT entries", .tips = "nondeterministic_output", .preset = PRESET_DATA, .temporal = HISTORY_GROWS,
-     .summary = "Gives a consumer what has been pending for others for long, from an ID on.",
+     .summary = "Transfers entries that have been pending for long to a consumer, starting at an ID.",
      .syntax = "key group consumer min-idle-time start [COUNT count] [JUSTID]",
      .history = "7.0.0:Added an element to the reply array, containing deleted entries the command cleared from the PEL"},
     {.name = "XCLAIM", .run = run_xclaim, .arity = -6, OF_GROUP, .key_flags = KEY_RW | KEY_UPDATE, .opcode = OP_XCLAIM, .since = "5.0.0",

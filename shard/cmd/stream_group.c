@@ -283,7 +283,7 @@ static const struct cmd_spec subs[] = {
     {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT,
      .group = "stream", .since = "5.0.0", .complexity = "O(1)", .summary = "Tells what the subcommands of XGROUP do.", .syntax = ""},
     {.name = "SETID", .run = run_setid, .arity = -5, .flags = CMD_WRITE, OF_GROUP, .key_flags = KEY_RW | KEY_UPDATE, .preset = PRESET_DATA, .temporal = HISTORY_GROWS,
-     .since = "5.0.0", .complexity = "O(1)", .summary = "Sets after which entry a group goes on reading.",
+     .since = "5.0.0", .complexity = "O(1)", .summary = "Sets the entry after which a consumer group continues to read.",
      .syntax = "key group <id | $> [ENTRIESREAD entries-read]", .history = "7.0.0:Added the optional `entries_read` argument."},
 };
 

@@ -254,7 +254,7 @@ static const struct cmd_spec subs[] = {
     {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT,
      .group = "stream", .since = "5.0.0", .complexity = "O(1)", .summary = "Tells what the subcommands of XINFO do.", .syntax = ""},
     {.name = "STREAM", .run = run_stream, .arity = -3, OF_KEY, .complexity = "O(1); with FULL O(N), N the number of entries, consumers and pending entries returned", .preset = PRESET_DATA,
-     .summary = "Returns what a stream is like.", .syntax = "key [FULL [COUNT count]]",
+     .summary = "Describes a stream.", .syntax = "key [FULL [COUNT count]]",
      .history = "6.0.0:Added the `FULL` modifier.\n7.0.0:Added the `max-deleted-entry-id`, `entries-added`, `recorded-first-entry-id`, `entries-read` and `lag` fields\n7.2.0:Added the `active-time` field, and changed the meaning of `seen-time`."},
 };
 

@@ -185,7 +185,7 @@ static const struct cmd_spec rows[] = {
      .syntax = "key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]"},
     {.name = "XPENDING", .run = run_xpending, .arity = -3, .flags = CMD_READONLY, OF_GROUP, .key_flags = KEY_RO | KEY_ACCESS,
      .since = "5.0.0", .complexity = "O(N), N the number of entries returned; with IDLE, of those looked at", .preset = PRESET_DATA,
-     .summary = "Shows what is pending in a group: how much for whom, or entry by entry.",
+     .summary = "Shows the pending entries of a group, counted by consumer or one by one.",
      .syntax = "key group [[IDLE min-idle-time] start end count [consumer]]", .tips = "nondeterministic_output",
      .history = "6.2.0:Added the `IDLE` option and exclusive range intervals."},
 };

@@ -436,7 +436,7 @@ static const struct cmd_spec rows[] = {
      .acl = ACL_STREAM | ACL_BLOCKING, .spread = SPREAD_WAIT_READ, .opcode = OP_XREADGROUP, .group = "stream",
      .key_specs = group_keys, .key_specs_count = COUNT_OF(group_keys), .since = "5.0.0",
      .complexity = "O(M) for each stream, M the number of entries returned", .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
-     .summary = "Returns entries that no consumer of the group was given yet, or those that are pending for this one.",
+     .summary = "Returns entries not yet delivered to the group, or this consumer's pending entries.",
      .syntax = "GROUP group consumer [COUNT count] [MAXCOUNT maxcount] [MAXSIZE maxsize] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] STREAMS key [key ...] id [id ...]"},
 };
 // clang-format on

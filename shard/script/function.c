@@ -433,11 +433,11 @@ static const struct cmd_spec subs[] = {
     {.name = "LIST", .run = cmd_list, .arity = -2, .flags = CMD_NOSCRIPT, SUB, .tips = "nondeterministic_output_order", .preset = PRESET_ADMIN,
      .complexity = "O(N), N the number of functions", .summary = "Returns all libraries.", .syntax = "[LIBRARYNAME library-name-pattern] [WITHCODE]"},
     {.name = "LOAD", .run = cmd_load, .arity = -3, .flags = CMD_WRITE | CMD_DENYOOM | CMD_NOSCRIPT, SUB, ALL_NODES, .opcode = OP_FUNCTION_LOAD, .preset = PRESET_ADMIN, .proxy = VIA_FUNCTIONS,
-     .complexity = "O(1)", .summary = "Makes a library of functions known to the node.", .syntax = "[REPLACE] function-code"},
+     .complexity = "O(1)", .summary = "Loads a library of functions.", .syntax = "[REPLACE] function-code"},
     {.name = "RESTORE", .run = cmd_restore, .arity = -3, .flags = CMD_WRITE | CMD_DENYOOM | CMD_NOSCRIPT, SUB, ALL_NODES, .preset = PRESET_ADMIN, .proxy = VIA_FUNCTIONS,
      .complexity = "O(N), N the number of functions", .summary = "Takes the libraries of a payload.", .syntax = "serialized-value [FLUSH | APPEND | REPLACE]"},
     {.name = "STATS", .run = cmd_stats, .arity = 2, .flags = CMD_NOSCRIPT | CMD_ALLOW_BUSY, ROW, .spread = SPREAD_KEY, .tips = "nondeterministic_output request_policy:all_shards response_policy:special", .preset = PRESET_ADMIN,
-     .complexity = "O(1)", .summary = "Returns what runs now, and how many functions there are.", .syntax = ""},
+     .complexity = "O(1)", .summary = "Returns the running function, and the numbers of libraries and functions.", .syntax = ""},
 };
 #define FCALL ROW, .spread = SPREAD_SCRIPT, .key_specs_count = 1, .complexity = "Depends on the function", .syntax = "function numkeys [key [key ...]] [arg [arg ...]]"
 static const struct cmd_spec rows[] = {
