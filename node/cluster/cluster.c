@@ -106,7 +106,7 @@ void cluster_self(struct ctl_self *out)
         .ip = bytes_of(cluster_opts.announce_ip),
         .hostname = bytes_of(cluster_opts.announce_hostname),
         .zone = bytes_of(cluster_opts.zone),
-        .flags = TOPO_NODE_READS_RENAME | (cluster_opts.witness ? TOPO_NODE_WITNESS : 0) |
+        .flags = (cluster_opts.witness ? TOPO_NODE_WITNESS : 0) |
                  (cluster_group_settings.no_failover ? TOPO_NODE_NOFAILOVER : 0),
         .port = (uint16_t)port,
         .tls_port = (uint16_t)(tls != 0 ? tls : config.tls_port),

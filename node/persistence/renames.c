@@ -15,15 +15,6 @@ void renames_keep_values(void)
     keeps_values = true;
 }
 
-/* Returns true if every node in the cluster understands the rename record. Any of them may
- * receive it, as a replica or through a slot migration. */
-static bool all_nodes_read_it(const struct slotmap *m)
-{
-    for (uint32_t i = 0; m != NULL && i < m->nodes_count; i++)
-        if (!(m->nodes[i].info.flags & TOPO_NODE_READS_RENAME)) return false;
-    return m != NULL;
-}
-
 bool renames_may_log_names(const struct shard *s, const struct db_key *from,
                            const struct db_key *to)
 {
@@ -34,7 +25,9 @@ bool renames_may_log_names(const struct shard *s, const struct db_key *from,
     if (s->journal != NULL && journal_awaits_holds(node.journal_set)) return false;
     /* The history of a key is rebuilt from that key's effects alone. */
     if (temporal_records(s, from) || temporal_records(s, to)) return false;
-    /* A cluster copies and moves slots separately, so both keys must be in one slot. */
-    return !config.cluster_enabled || (from->slot == to->slot && worker_self()->map != NULL &&
-                                       all_nodes_read_it(worker_self()->map));
+    if (!config.cluster_enabled) return true;
+    /* A cluster copies and moves slots separately, so both keys must be in one slot. At feature level 1 a
+     * node may still go back to the previous release, which cannot read the record. */
+    const struct slotmap *map = worker_self()->map;
+    return from->slot == to->slot && map != NULL && map->level >= 2;
 }

@@ -1,15 +1,19 @@
 """The feature level of a cluster, and the upgrade of a cluster of the last release."""
 import json
+import struct
 import threading
 
 import pytest
 
 from moonlib.cluster import soon, start_cluster
+from moonlib.contents import contents
+from moonlib.copies import make_engines, released_writes
 from moonlib.definitions import all_agree, library, moonctl
 from moonlib.groups import ask, groups_of, hand_over, in_sync, serving, set_mode
 from moonlib.released import released_binary
 from moonlib.resp import Disconnected, ReplyError
 from moonlib.server import StartFailed, start_moon
+from test_checkpoint import wait_rewritten
 
 
 def upgrade(node, *words, **more):
@@ -160,3 +164,29 @@ def test_new_types_wait_until_no_member_runs_the_previous_release():
         soon(lambda: serving(groups[0]).error(*writes[0]) == "")
         for words in writes[1:]:
             ask(groups[0], *words)
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
+def test_what_old_commands_write_at_level_1_opens_in_the_previous_release():
+    old = released_binary()
+    with start_cluster(primaries=1, replicas=2, binary=old, appendonly="yes", shards=2, args=["--enable-debug-command", "yes"]) as cluster:
+        groups = groups_of(cluster)
+        for node in cluster.nodes:
+            replace(node, None, groups)
+        with serving(groups[0]).client() as c:
+            make_engines(c)
+            c.call("FT.CREATE", "v", "PREFIX", 1, "v:", "SCHEMA", "v", "VECTOR", "HNSW", 6, "TYPE", "FLOAT32", "DIM", 4, "DISTANCE_METRIC", "L2")
+            c.pipeline([("HSET", f"v:{i}", "v", struct.pack("4f", i, i % 7, i % 11, 1)) for i in range(5000)])
+            for checkpoint in (True, False):
+                c.pipeline([words for i in range(20) for words in released_writes(i)])
+                c.pipeline([("SETRANGE", "{a}1", 9000, "x"), ("RENAME", "{a}1", "{a}2")])
+                for node in cluster.nodes if checkpoint else ():
+                    with node.client() as each:
+                        each.call("BGREWRITEAOF")
+                        wait_rewritten(each, 1)
+            held = contents(c, 1)
+        for node in cluster.nodes:
+            replace(node, old, groups)
+        with serving(groups[0]).client() as c:
+            assert c.call("DBSIZE") == sum(name.startswith("0/") for name in held) and c.call("STRLEN", "{a}2") == 9001
