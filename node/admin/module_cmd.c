@@ -66,7 +66,7 @@ static void run_module_unload(struct call *c)
 // clang-format off
 static const struct cmd_spec module_subs[] = {
     {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .since = "5.0.0", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
-    {.name = "LIST", .run_conn = run_module_list, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT, .group = "server", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .since = "4.0.0", .complexity = "O(1)", .summary = "Returns the loaded modules: none.", .syntax = "", .tips = "nondeterministic_output_order"},
+    {.name = "LIST", .run_conn = run_module_list, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT, .group = "server", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .since = "4.0.0", .complexity = "O(1)", .summary = "Lists the built-in engines under the names of the Redis modules that they stand in for.", .syntax = "", .tips = "nondeterministic_output_order"},
     {.name = "LOAD", .run_conn = run_module_refused, .arity = -3, MODULES, .preset = PRESET_ADMIN, .since = "4.0.0", .summary = "Refused.", .syntax = "path [arg [arg ...]]"},
     {.name = "LOADEX", .run_conn = run_module_refused, .arity = -3, MODULES, .preset = PRESET_ADMIN, .since = "7.0.0", .summary = "Refused.", .syntax = "path [CONFIG name value [CONFIG name value ...]] [ARGS args [args ...]]"},
     {.name = "UNLOAD", .run_conn = run_module_unload, .arity = 3, MODULES, .preset = PRESET_ADMIN, .since = "4.0.0", .summary = "Refused.", .syntax = "name"},

@@ -102,15 +102,15 @@ void cluster_self(struct ctl_self *out)
     uint32_t port = cluster_opts.announce_port != 0 ? cluster_opts.announce_port : config.port;
     uint32_t tls = cluster_opts.announce_tls_port;
     uint32_t bus = cluster_opts.announce_bus_port;
-    *out = (struct ctl_self){
-        .ip = bytes_of(cluster_opts.announce_ip),
-        .hostname = bytes_of(cluster_opts.announce_hostname),
-        .zone = bytes_of(cluster_opts.zone),
-        .flags = (cluster_opts.witness ? TOPO_NODE_WITNESS : 0) |
-                 (cluster_group_settings.no_failover ? TOPO_NODE_NOFAILOVER : 0),
-        .port = (uint16_t)port,
-        .tls_port = (uint16_t)(tls != 0 ? tls : config.tls_port),
-        .bus_port = bus != 0 ? (uint16_t)bus : cluster_bus_port()};
+    *out =
+        (struct ctl_self){.ip = bytes_of(cluster_opts.announce_ip),
+                          .hostname = bytes_of(cluster_opts.announce_hostname),
+                          .zone = bytes_of(cluster_opts.zone),
+                          .flags = (cluster_opts.witness ? TOPO_NODE_WITNESS : 0) |
+                                   (cluster_group_settings.no_failover ? TOPO_NODE_NOFAILOVER : 0),
+                          .port = (uint16_t)port,
+                          .tls_port = (uint16_t)(tls != 0 ? tls : config.tls_port),
+                          .bus_port = bus != 0 ? (uint16_t)bus : cluster_bus_port()};
 }
 
 bool cluster_settings_fit(void)
