@@ -349,8 +349,8 @@ static void run_info(struct call *c)
 // clang-format off
 static const struct cmd_spec subs[] = {
     {.name = "CACHING", .run_conn = run_caching, .arity = 3, .flags = CONN_FLAGS, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_KEEPS_CACHING, .since = "6.0.0", .summary = "Says whether the next request's keys are tracked.", .syntax = "<YES | NO>"},
-    {.name = "GETREDIR", .run_conn = run_getredir, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_KEEPS_CACHING, .since = "6.0.0", .summary = "Returns the id of the client that gets this connection's invalidations.", .syntax = ""},
-    {.name = "TRACKING", .run_conn = run_tracking, .arity = -3, .flags = CONN_FLAGS, CONN_ROW, .preset = PRESET_SESSION, .proxy = VIA_TRACKING, .traits = TRAIT_KEEPS_CACHING, .since = "6.0.0", .summary = "Turns invalidation messages for client-side caching on or off.", .syntax = "<ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]"},
+    {.name = "GETREDIR", .run_conn = run_getredir, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_KEEPS_CACHING, .since = "6.0.0", .summary = "Returns the id of the connection that receives this one's invalidations.", .syntax = ""},
+    {.name = "TRACKING", .run_conn = run_tracking, .arity = -3, .flags = CONN_FLAGS, CONN_ROW, .preset = PRESET_SESSION, .proxy = VIA_TRACKING, .traits = TRAIT_KEEPS_CACHING, .since = "6.0.0", .summary = "Turns on or off the invalidation of keys that this connection has read.", .syntax = "<ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]"},
     {.name = "TRACKINGINFO", .run_conn = run_info, .arity = 2, .flags = CONN_FLAGS, CONN_ROW, .preset = PRESET_SESSION, .traits = TRAIT_KEEPS_CACHING, .since = "6.2.0", .summary = "Returns how the connection tracks keys.", .syntax = ""},
 };
 static const struct cmd_spec rows[] = {{.name = "CLIENT", .subs = subs, .subs_count = COUNT_OF(subs)}};
