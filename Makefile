@@ -219,7 +219,7 @@ $(OUT)/version.h: FORCE
 	 if cmp -s $@.$$$$ $@; then rm -f $@.$$$$; else mv -f $@.$$$$ $@; fi
 
 # The console's built files. Their names change with their content, and so does index.html.
-CONSOLE_FILES := $(sort $(wildcard node/console/dist/*.* node/console/dist/assets/*))
+CONSOLE_FILES := $(sort $(wildcard node/console/dist/*.* node/console/dist/assets/*)) deploy/manual/settings.txt
 $(OUT)/console_files.o: node/http/embed $(CONSOLE_FILES)
 	$(if $(V),,@echo '  CC   $@')
 	@mkdir -p $(@D)

@@ -4,6 +4,7 @@
 #include <signal.h>
 #include <stdarg.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <unistd.h>
 
 #include "shard/resp/fields.h"
@@ -11,24 +12,34 @@
 atomic_bool cli_interrupted;
 static bool progress_shown;
 
+/* The console runs moonctl with MOONCTL_PROGRESS set. It gets the lines that a terminal gets, without the escape sequence. */
+static const char *erase_rest(void)
+{
+    return isatty(STDERR_FILENO) ? "\033[K" : "";
+}
+
 void cli_progress(const char *fmt, ...)
 {
     static double next_s;
-    if (next_s == 0) next_s = cli_now_s() + 1;
+    bool for_console = getenv("MOONCTL_PROGRESS") != NULL;
+    if (next_s == 0) next_s = cli_now_s() + !for_console;
     if (cli_now_s() < next_s) return;
     char line[256];
     va_list args;
     va_start(args, fmt);
     vsnprintf(line, sizeof line, fmt, args);
     va_end(args);
-    progress_shown = isatty(STDERR_FILENO);
+    progress_shown = for_console || isatty(STDERR_FILENO);
     next_s = cli_now_s() + (progress_shown ? 0.1 : 10);
-    fprintf(stderr, progress_shown ? "\r%.79s\033[K" : "%s\n", line);
+    if (progress_shown)
+        fprintf(stderr, "\r%.*s%s", for_console ? 255 : 79, line, erase_rest());
+    else
+        fprintf(stderr, "%s\n", line);
 }
 
 void cli_progress_end(void)
 {
-    if (progress_shown) fputs("\r\033[K", stderr);
+    if (progress_shown) fprintf(stderr, "\r%s", erase_rest());
     progress_shown = false;
 }
 

@@ -81,6 +81,7 @@ static void delist(const struct conn *c)
 
 bool conn_is_local(const struct conn *c)
 {
+    if (c->flags & CONN_PEER) return false; /* The other node speaks for a client from anywhere. */
     return (c->flags & CONN_UNIX) || strncmp(c->peer, "127.", 4) == 0 ||
            strncmp(c->peer, "[::1]", 5) == 0;
 }

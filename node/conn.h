@@ -87,6 +87,7 @@ enum conn_flag {
     CONN_LOCAL = 1 << 21,      /* Its requests are never forwarded to another node. */
     /* With CONN_OFFLOADS: the values for all its requests in this batch are loaded. */
     CONN_LOADED = 1 << 22,
+    CONN_ADMIN_PORT = 1 << 23, /* It serves a request of the admin port (proxy/scope.c). */
     /* Replies may have to wait for replicas or for the lease; see conn.may_send. */
     CONN_COMMITS = 1 << 24,
     /* Its requests may need values that are on disk (offload/offload.h). */

@@ -87,7 +87,8 @@ static bool differs(uint64_t a, uint64_t b, uint64_t noise)
 
 static bool is_urgent(const struct node_vitals *old, const struct node_vitals *v)
 {
-    return old->flags != v->flags || old->slots != v->slots || (old->keys == 0) != (v->keys == 0) ||
+    return old->flags != v->flags || (old->waiting_ms == 0) != (v->waiting_ms == 0) ||
+           old->slots != v->slots || (old->keys == 0) != (v->keys == 0) ||
            old->memory_max_bytes != v->memory_max_bytes || !bytes_equal(old->machine, v->machine) ||
            (old->blocked_percent >= VITALS_SLOW_PERCENT) !=
                (v->blocked_percent >= VITALS_SLOW_PERCENT) ||
@@ -97,7 +98,9 @@ static bool is_urgent(const struct node_vitals *old, const struct node_vitals *v
 
 static bool has_changed(const struct node_vitals *old, const struct node_vitals *v)
 {
-    return old->offset != v->offset || old->keys != v->keys ||
+    return old->offset != v->offset || old->keys != v->keys || old->waiting_ms != v->waiting_ms ||
+           differs(old->p99_us, v->p99_us, 0) ||
+           differs(old->errors_per_min, v->errors_per_min, 0) ||
            differs(old->cpu_percent, v->cpu_percent, 3) ||
            differs(old->ops_per_s, v->ops_per_s, 10) ||
            differs(old->blocked_percent, v->blocked_percent, 3) ||

@@ -36,6 +36,9 @@ struct node_vitals {
     uint32_t slots; /* How many slots its group owned when the figures below were taken. */
     uint64_t keys, data_bytes, memory_bytes, memory_max_bytes, disk_free_bytes;
     uint64_t offset; /* The replication offset. */
+    /* These two are measured over the last five seconds. */
+    uint32_t p99_us, errors_per_min;
+    uint32_t waiting_ms; /* How long a shard has been blocked by now; 0 below a second. */
 };
 
 struct gossip_opts {

@@ -23,7 +23,10 @@ WIRE_TABLE(gossip__, node_vitals, vitals,
       U64(node_vitals, memory_bytes),
       U64(node_vitals, memory_max_bytes),
       U64(node_vitals, disk_free_bytes),
-      U64(node_vitals, offset));
+      U64(node_vitals, offset),
+      U32(node_vitals, p99_us),
+      U32(node_vitals, errors_per_min),
+      U32(node_vitals, waiting_ms));
 WIRE_TABLE(gossip__, gossip_exchange, exchange,
       U64(gossip_exchange, table),
       U64(gossip_exchange, cursor),

@@ -101,6 +101,8 @@ bool answer_lookup(struct engine_state *e, struct engine_answer *a, uint32_t bud
 bool answer_info(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_tags(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
+bool answer_trace(struct engine_state *e, struct engine_answer *a, struct asked *q,
+                  uint32_t budget_us);
 bool answer_spell(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 
 #endif

@@ -432,6 +432,8 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(N), N the words", .summary = "Adds words to a group whose words stand for each other.", .syntax = "index-name group [SKIPINITIALSCAN] word [word ...]"},
     {.name = "FT.TAGVALS", .run_conn = search__run_tagvals, .arity = 3, ASKS, .preset = PRESET_SEARCH, .txn = IN_TXN_INDEX,
      .complexity = "O(N), N the tags", .summary = "Returns all tags of a field.", .syntax = "index-name field"},
+    {.name = "FT.TRACE", .run_conn = search__run_trace, .arity = -4, ASKS, .preset = PRESET_SEARCH,
+     .complexity = "O(log N), N the documents", .summary = "Returns the way of a vector search through the HNSW layers of each shard.", .syntax = "index-name field vector [EF_RUNTIME ef]"},
 };
 // clang-format on
 static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};

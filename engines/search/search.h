@@ -141,6 +141,7 @@ void search__run_expand(struct call *c);
 void search__run_aggregate(struct call *c);
 void search__run_cursor(struct call *c);
 void search__run_tagvals(struct call *c);
+void search__run_trace(struct call *c);
 void search__run_dict_add(struct exec *x);
 void search__run_dict_del(struct exec *x);
 void search__run_dict_dump(struct exec *x);

@@ -303,7 +303,7 @@ static const struct cmd_spec rows[] = {
     {.name = "VSIM", .run = vset__run_vsim, .arity = -4, READS(0), OF_VSET("8.0.0"), .preset = PRESET_DATA,
      .complexity = "O(log N), N the elements; O(N) with TRUTH or a filter that few pass", .summary = "Returns the elements that are most similar to a vector or an element.",
      .syntax = "key <ELE element | FP32 blob | VALUES count value [value ...]> [WITHSCORES] [WITHATTRIBS] [COUNT count] [EPSILON distance] "
-               "[EF effort] [FILTER expression] [FILTER-EF effort] [TRUTH] [NOTHREAD]"},
+               "[EF effort] [FILTER expression] [FILTER-EF effort] [TRUTH] [NOTHREAD] [TRACE]"},
 };
 // clang-format on
 static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};

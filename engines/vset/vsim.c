@@ -1,4 +1,5 @@
 /* VSIM and VLINKS: commands that reply elements with their similarity. */
+#include "engines/search/query/trace.h"
 #include "engines/vset/commands.h"
 #include "engines/vset/similar.h"
 
@@ -8,7 +9,7 @@
 struct vsim {
     struct vset_query query;
     double epsilon; /* scores below 1 - epsilon are left out */
-    bool with_scores, with_attributes;
+    bool with_scores, with_attributes, traces;
 };
 
 static double score_of(uint64_t key)
@@ -81,6 +82,8 @@ static bool parse_options(struct exec *x, uint32_t first, struct vsim *v)
             v->with_scores = true;
         else if (bytes_is(word, "WITHATTRIBS"))
             v->with_attributes = true;
+        else if (bytes_is(word, "TRACE"))
+            v->traces = true;
         else if (bytes_is(word, "TRUTH"))
             q->exact = true;
         else if (more && bytes_is(word, "COUNT"))
@@ -100,6 +103,30 @@ static bool parse_options(struct exec *x, uint32_t first, struct vsim *v)
     return ok;
 }
 
+static struct bytes name_at(const void *set, uint32_t number)
+{
+    const struct vset_element *e = vset_at(set, number);
+    return e != NULL ? vset_name(e) : bytes_view(NULL, 0);
+}
+
+static void reply_trace(struct exec *x, struct vset *s, const struct vset_query *q)
+{
+    if (q->filter != NULL || q->exact || q->ef > TRACE_EF_MAX) {
+        reply_errorf(x->reply, "ERR TRACE takes neither FILTER nor TRUTH, and an EF up to %u",
+                     TRACE_EF_MAX);
+        return;
+    }
+    struct vector_trace trace = {.vectors = s->names.count, .m = s->shape.m};
+    struct buf room = {.tag = MEM_ENGINE};
+    uint32_t ef = q->ef > 0 ? (uint32_t)q->ef : TRACE_EF_PRESET;
+    if (s->index == NULL ||
+        vectors_trace(s->index, vset_index_blob(s, &q->vector, &room), ef, &trace) == RC_OK)
+        trace_reply(x->reply, &trace, name_at, s);
+    else
+        reply_error(x->reply, "ERR the vector holds something that is no number");
+    buf_free(&room);
+}
+
 void vset__run_vsim(struct exec *x)
 {
     struct vsim v = {.query.count = DEFAULT_COUNT, .epsilon = 1};
@@ -112,6 +139,10 @@ void vset__run_vsim(struct exec *x)
         return;
     }
     if (!parse_target(x, s, &at, &v.query.vector) || !parse_options(x, at, &v)) return;
+    if (v.traces) {
+        reply_trace(x, s, &v.query);
+        return;
+    }
     vset_similar(s, &v.query, &best);
     while (best.count > 0 && score_of(best.items[best.count - 1]) < 1 - v.epsilon)
         best.count--;

@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "node/admin/info.h"
+#include "node/admin/latency_timeline.h"
 #include "node/commands.h"
 #include "node/worker.h"
 
@@ -172,6 +173,8 @@ static const struct cmd_spec subs[] = {
     {.name = "HISTORY", .run_conn = latency_run_history, .arity = 3, SUB, READS, .preset = PRESET_ADMIN, .summary = "Returns the samples of a latency event.", .syntax = "event"},
     {.name = "LATEST", .run_conn = latency_run_latest, .arity = 2, SUB, READS, .preset = PRESET_ADMIN, .summary = "Returns the newest sample of each latency event.", .syntax = ""},
     {.name = "RESET", .run_conn = latency_run_reset, .arity = -2, SUB, .preset = PRESET_ADMIN, .summary = "Forgets the samples of latency events.", .syntax = "[event [event ...]]", .tips = "request_policy:all_nodes response_policy:all_succeeded"},
+    {.name = "TIMELINE", .run_conn = latency_run_timeline, .arity = -2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE, .group = "server", .since = "1.0.0", READS, .preset = PRESET_ADMIN,
+     .complexity = "O(N), N the samples, at most 4,320", .summary = "Returns commands, errors and latency for each five seconds of the last six hours.", .syntax = "[after-unix-time-milliseconds]"},
 };
 static const struct cmd_spec rows[] = {
     {.name = "LATENCY", .arity = -2, .group = "server", .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN, .since = "2.8.13", .complexity = "Depends on subcommand.", .summary = "A container for commands about latencies.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},

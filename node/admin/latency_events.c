@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "node/admin/latency.h"
+#include "node/admin/latency_timeline.h"
 #include "node/commands.h"
 #include "node/text.h"
 #include "node/worker.h"
@@ -81,8 +82,8 @@ static bool open_part(struct worker *w)
     return true;
 }
 
-const struct worker_part latency_part = {.state_bytes = sizeof(struct latency_events),
-                                         .open = open_part};
+const struct worker_part latency_part = {
+    .state_bytes = sizeof(struct latency_events), .open = open_part, .cron = latency_timeline_tick};
 
 /* ---- merging. Each worker answers with a copy of its series of all events. */
 

@@ -5,7 +5,7 @@
 #include "node/commands.h"
 #include "shard/resp/fields.h"
 
-#define COLUMNS_MAX 16u
+#define COLUMNS_MAX 24u
 
 struct agent_command {
     struct loop_post post;

@@ -161,7 +161,7 @@ void agent_report_vitals(struct loop *l, struct buf *out)
     struct agent_view view;
     agent_look(l, NULL, &view);
     buf_addf(out, "node\tid\trole\tstate\tzone\tmachine\t#slots\t#keys\t#memory\t#maxmemory\t#disk-"
-                  "free\t#cpu\t#ops\t#blocked\t#delay\t#offset\n");
+                  "free\t#cpu\t#ops\t#blocked\t#delay\t#offset\t#p99\t#errors\t#waiting\n");
     EACH_NODE (n, &view) {
         const struct topo_node_info *info = &n->topo->info;
         const struct node_vitals *heard = membership_sighting(l, info->id).vitals, none = {0},
@@ -172,10 +172,11 @@ void agent_report_vitals(struct loop *l, struct buf *out)
         add_cell(out, v->machine.len > 0 ? v->machine : info->ip, '\t');
         buf_addf(out,
                  "%u\t%" PRIu64 "\t%" PRIu64 "\t%" PRIu64 "\t%" PRIu64 "\t%u\t%u\t%u\t%u\t%" PRIu64
-                 "\n",
+                 "\t%u\t%u\t%u\n",
                  n->group != NULL ? n->group->slots : 0, v->keys, v->memory_bytes,
                  v->memory_max_bytes, v->disk_free_bytes, v->cpu_percent, v->ops_per_s,
-                 v->blocked_percent, v->delay_ms, v->offset);
+                 v->blocked_percent, v->delay_ms, v->offset, v->p99_us, v->errors_per_min,
+                 v->waiting_ms);
     }
     agent_view_free(&view);
 }

@@ -4,10 +4,12 @@
 #include <sys/statvfs.h>
 
 #include "cluster/agent/survey.h"
+#include "node/admin/latency_timeline.h"
 #include "node/agent/agent.h"
 #include "node/cluster/watchdog.h"
 
 #define SAMPLE_MS 250u
+#define NOTABLE_WAIT_MS 1000u
 /* CPU load is averaged over this time, so that a burst moves no slots. */
 #define LOAD_WINDOW_MS 15000.0
 
@@ -47,6 +49,17 @@ static uint32_t own_flags(struct loop *l)
            (persistent ? VITALS_PERSISTENT : 0u);
 }
 
+static void add_service_figures(struct node_vitals *v)
+{
+    struct watchdog_report watched = watchdog_report();
+    struct timeline_sample s = latency_timeline_newest();
+    v->blocked_percent = watched.blocked_percent;
+    v->delay_ms = watched.delay_ms;
+    v->waiting_ms = watched.waiting_ms >= NOTABLE_WAIT_MS ? watched.waiting_ms : 0;
+    v->p99_us = (uint32_t)((s.p99_ns + 999) / 1000);
+    v->errors_per_min = s.length_ms > 0 ? (uint32_t)(s.errors * 60000 / s.length_ms) : 0;
+}
+
 static void offer_vitals(struct loop *l)
 {
     const struct topo_group *group = topology_group_of(agent_topology(l), ctl_me(loop_ctl(l)));
@@ -59,8 +72,7 @@ static void offer_vitals(struct loop *l)
             v.ops_per_s += (uint32_t)stat_get(&node.workers[i]->ops.commands_per_s);
     }
     v.cpu_percent = (uint32_t)cpu_percent;
-    v.blocked_percent = watchdog_report().blocked_percent;
-    v.delay_ms = watchdog_report().delay_ms;
+    add_service_figures(&v);
     v.slots = group != NULL ? group->slots_count : 0;
     v.data_bytes = mem_live_bytes(MEM_DATA);
     v.memory_bytes = mem_limited_bytes();

@@ -113,6 +113,7 @@ static void take_figures(uint64_t now_ms, uint64_t step_ms, uint64_t waited_ms)
         delay_ms_in_window = 0;
     }
     uint32_t delay_ms = waited_ms < UINT32_MAX ? (uint32_t)waited_ms : UINT32_MAX;
+    report.waiting_ms = delay_ms;
     if (delay_ms > delay_ms_in_window) delay_ms_in_window = delay_ms;
     if (delay_ms > report.delay_ms) report.delay_ms = delay_ms;
 }

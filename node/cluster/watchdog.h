@@ -13,6 +13,8 @@ struct watchdog_report {
     /* The longest that a request would have waited for a shard in the last ten to twenty
      * seconds. */
     uint32_t delay_ms;
+    /* The wait that is going on now. */
+    uint32_t waiting_ms;
 };
 
 /* Returns the latest findings. Called on the control thread. */

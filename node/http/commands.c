@@ -99,6 +99,27 @@ const char *http_command_encode(const json_t *words, bool lasting, struct buf *o
     return why;
 }
 
+/* A node that stands alone is its whole cluster, so it only checks the word. */
+static bool select_scope(struct exchange *x)
+{
+    struct resp_value reply;
+    struct bytes scope = http_json_text(x->json, "scope", "");
+    if (json_object_get(x->json, "scope") == NULL) return true;
+    if (!config.cluster_enabled)
+        return bytes_is(scope, "cluster") ||
+               http__refuse(x, 400, "This node is in no cluster, so \"scope\" can name no node.");
+    LINK_ADD(&x->upstream, BYTES_LIT("@SCOPE"), scope);
+    return http__good_reply(x, &reply);
+}
+
+bool http__cover_cluster(struct exchange *x)
+{
+    struct resp_value reply;
+    if (!config.cluster_enabled) return true;
+    LINK_ADD(&x->upstream, BYTES_LIT("@SCOPE"), BYTES_LIT("cluster"));
+    return http__good_reply(x, &reply);
+}
+
 /* Waits for the answer, so that no command runs in database 0 because SELECT failed. */
 bool http__select_db(struct exchange *x)
 {
@@ -107,10 +128,10 @@ bool http__select_db(struct exchange *x)
     const json_t *db = json_object_get(x->json, "db");
     if (db != NULL && !json_is_integer(db))
         return http__refuse(x, 400, "\"db\" must be a whole number.");
-    if (json_integer_value(db) == 0) return true;
+    if (json_integer_value(db) == 0) return select_scope(x);
     LINK_ADD(&x->upstream, BYTES_LIT("SELECT"),
              bytes_view(number, num_format_i64(number, json_integer_value(db))));
-    return http__good_reply(x, &reply);
+    return http__good_reply(x, &reply) && select_scope(x);
 }
 
 static bool add_command(struct exchange *x, const json_t *words, size_t index)

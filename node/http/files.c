@@ -31,6 +31,12 @@ static const struct console_file *find_file(struct bytes path)
     return NULL;
 }
 
+struct bytes http__embedded(const char *path)
+{
+    const struct console_file *file = find_file(bytes_of(path));
+    return file != NULL ? file->plain : BYTES_LIT("");
+}
+
 void http__file(struct exchange *x)
 {
     struct bytes path = http_request_path(&x->request);

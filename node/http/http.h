@@ -14,7 +14,8 @@ extern struct http_opts {
     uint32_t port, bind_count;
     char bind[CONFIG_BIND_MAX][64];
     bool tls;
-    bool asked_for; /* else the node does without the port if it cannot have it */
+    bool asked_for;       /* else the node does without the port if it cannot have it */
+    char backup_url[512]; /* A folder or s3://bucket/prefix. */
     struct http_policy policy;
 } http_opts;
 

@@ -82,8 +82,9 @@ bool http__guard(struct exchange *x);
 /* Failed logins are limited for each pair of address and user name, so they keep nobody else out. */
 bool http__may_try_login(struct exchange *x);
 void http__count_failed_login(const struct exchange *x);
-bool http__log_in(struct exchange *x); /* opens x->upstream as whom the request names */
-bool http__select_db(struct exchange *x);
+bool http__log_in(struct exchange *x);        /* opens x->upstream as whom the request names */
+bool http__select_db(struct exchange *x);     /* Applies "db" and "scope" of the body. */
+bool http__cover_cluster(struct exchange *x); /* Acts as "scope": "cluster" does. */
 bool http__session_is_over(const struct exchange *x); /* it had one, which has ended since */
 
 /* ---- upstream.c */
@@ -113,10 +114,17 @@ bool http__refuses_tenant(struct exchange *x, struct bytes info);
 struct worker;
 void http__take_sample(struct worker *w, int64_t now_ms);
 
+/* ---- files.c. Returns an embedded file, or nothing if there is none of that name. */
+struct bytes http__embedded(const char *path);
+
+/* ---- operation.c. The main thread calls this when all connections have ended; it waits for moonctl. */
+void http__end_operation(void);
+
 /* ---- the handlers of routes.c */
 typedef void http_handler(struct exchange *x);
 http_handler http__health, http__ready, http__metrics, http__file, http__to_console,
     http__session_show, http__session_begin, http__session_end, http__command, http__batch,
-    http__projection, http__events, http__websocket;
+    http__projection, http__events, http__websocket, http__settings, http__operation_show,
+    http__operation_begin;
 
 #endif

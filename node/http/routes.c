@@ -31,6 +31,10 @@ static const struct route {
     {"/api/v1/command", HTTP_POST, USER, http__command},
     {"/api/v1/batch", HTTP_POST, USER, http__batch},
     {"/api/v1/projection", HTTP_POST, USER, http__projection},
+    {"/api/v1/settings", HTTP_GET, USER, http__settings},
+    {"/api/v1/operation", HTTP_GET, USER, http__operation_show},
+    {"/api/v1/operation", HTTP_POST, USER, http__operation_begin},
+    {"/api/v1/operation", HTTP_DELETE, USER, http__operation_show}, /* It cancels first. */
     {"/api/v1/events", HTTP_GET, USER, http__events},
     {"/api/v1/ws", HTTP_GET, USER, http__websocket},
 };

@@ -300,6 +300,7 @@ void http_stop(void)
     if (!server.runs) return;
     sock_end_output(server.stop[1]);
     (void)pthread_join(server.thread, NULL);
+    http__end_operation();
     close_listeners();
 }
 

@@ -31,6 +31,7 @@ static const struct directive rows[] = {
     U32("admin-port", http_opts.port, "9100", 0, 65535, START, .applied = note_asked_for),
     {.name = "admin-bind", .type = CONFIG_LIST, START, .preset = "127.0.0.1", .parse = parse_bind, .print = print_bind},
     BOOL("admin-tls", http_opts.tls, "no", START),
+    TEXT("admin-backup-url", http_opts.backup_url, "backups", START),
     BOOL("admin-protected-mode", http_opts.policy.protected_mode, "yes", LIVE),
     BOOL("admin-metrics-login", http_opts.policy.metrics_login, "yes", LIVE),
     TEXT("admin-hosts", http_opts.policy.hosts, "", LIVE, .several = true),

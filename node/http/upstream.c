@@ -50,6 +50,7 @@ static void adopt(struct worker *w, const struct handover *h)
     struct conn *c = conn__open(w, h->fd, CONN_UNIX);
     if (c == NULL) return;
     c->flags &= ~(uint32_t)CONN_UNIX; /* from here on it is what the HTTP client is */
+    c->flags |= CONN_ADMIN_PORT;
     memcpy(c->peer, h->peer, sizeof c->peer);
     memcpy(c->local, h->local, sizeof c->local);
     c->session.proto = 3;

@@ -260,7 +260,9 @@ void http__websocket(struct exchange *x)
     struct websocket ws = {.x = x};
     buf_init(&ws.message, MEM_CONN);
     buf_init(&ws.out, MEM_CONN);
-    if (upgrade(x)) relay(&ws);
+    struct bytes query = buf_bytes(&x->request.target);
+    (void)fields_cut(&query, '?');
+    if ((!bytes_is(query, "scope=cluster") || http__cover_cluster(x)) && upgrade(x)) relay(&ws);
     buf_free(&ws.message);
     buf_free(&ws.out);
 }

@@ -140,10 +140,9 @@ bool peer__admits(struct conn *c, const struct request *rq)
     else if (node_loading())
         dispatch_refuse(c, rq, "LOADING Redis is loading the dataset in memory");
     else if (p->peer.denied)
-        dispatch_refuse(
-            c, rq,
-            "NOPERM This script or trigger runs on another node, where your user is missing or "
-            "has other rules. Define the user alike on all nodes");
+        dispatch_refuse(c, rq,
+                        "NOPERM This command runs on another node, where your user is missing or "
+                        "has other rules. Define the user alike on all nodes");
     else
         return true;
     /* Fence the peer: if the refused command was MULTI, the commands after it must not run one
@@ -154,7 +153,7 @@ bool peer__admits(struct conn *c, const struct request *rq)
 
 /* ---- the commands */
 
-static struct cmd_spec commands[9];
+static struct cmd_spec commands[9], scope_command;
 
 static void run_unwatch(struct call *call)
 {
@@ -199,10 +198,16 @@ void peer__init(void)
     commands[6] = derive("temporal.snapshot_at", "@CLOCK", 2, scatter__answer_clock);
     commands[7] = derive("dbsize", "@DEFINITIONS", 1, run_definitions);
     commands[8] = derive("ts.mget", "@SERIES", 2, scatter__answer_series);
+    scope_command = derive("hello", "@SCOPE", 2, scope__run);
 }
 
 bool proxy_peer_command(struct conn *c, struct request *rq)
 {
+    if ((c->flags & (CONN_ADMIN_PORT | CONN_MULTI)) == CONN_ADMIN_PORT && c->worker->map != NULL &&
+        bytes_is(rq->argv[0], "@SCOPE")) {
+        rq->spec = &scope_command;
+        return true;
+    }
     if (!conn_is_peer(c) || (c->flags & CONN_MULTI)) return catalog_own_command(c, rq);
     for (uint32_t i = 0; i < COUNT_OF(commands); i++)
         if (commands[i].name != NULL && bytes_equal(rq->argv[0], bytes_of(commands[i].name)))

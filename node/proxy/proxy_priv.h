@@ -100,6 +100,9 @@ struct proxy_client {
     struct proxy_client *next_ready;
     bool ready, wrote, saw_eof;
     bool on_proxy_port;
+    /* @SCOPE has chosen the whole cluster, or this member. */
+    bool covers_cluster;
+    struct topo_id chosen_node;
     /* An enum catalog_followers: which commands the client's MULTI may still queue. */
     uint8_t followers;
     struct proxy_job *jobs, *last_job;
@@ -197,6 +200,12 @@ bool route__has_other_groups(const struct worker *w);
  * it was refused. */
 bool route__may_start(struct conn *c, const struct request *rq, bool overlaps);
 enum proxy_verdict route__refuse(struct conn *c, const struct request *rq, const char *error);
+
+/* ---- scope.c */
+cmd_run_conn scope__run;
+/* Whether rq is served as in proxy mode because it comes from the admin port. */
+bool scope__forwards(const struct conn *c, const struct request *rq);
+enum proxy_verdict scope__to_node(struct conn *c, const struct request *rq);
 
 /* ---- transaction.c */
 enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq);

@@ -217,12 +217,12 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
 
 /* Returns true if the connection's requests may be forwarded. A transaction stays in the mode in
  * which its WATCH began. */
-static bool is_proxied(const struct conn *c)
+static bool is_proxied(const struct conn *c, const struct request *rq)
 {
     /* A forwarded write would take effect at once, outside the TXN. */
     if (c->flags & CONN_TXN) return false;
     if (proxy__of(c) != NULL && proxy__of(c)->watch.slot != NO_SLOT) return true;
-    bool by_port = proxy__of(c) != NULL && proxy__of(c)->on_proxy_port;
+    bool by_port = (proxy__of(c) != NULL && proxy__of(c)->on_proxy_port) || scope__forwards(c, rq);
     /* A client in a workspace cannot compute the slots of its keys. */
     return (by_port || cluster_opts.mode == CLUSTER_MODE_PROXY || workspace_is_bound(c)) &&
            !c->session.readonly && c->session.user != ACL_NODE && multi_watched(c) == 0;
@@ -244,8 +244,11 @@ static enum proxy_verdict proxy__route(struct conn *c, const struct request *rq)
     assert(rq->spec->proxy != 0);
     if (conn_is_peer(c)) return peer__admits(c, rq) ? PROXY_LOCAL : PROXY_TAKEN;
     if (c->flags & CONN_LOCAL) return after_jobs(c, rq);
+    if (proxy__of(c) != NULL && !topo_id_is_none(proxy__of(c)->chosen_node) &&
+        rq->spec->run_conn != scope__run)
+        return scope__to_node(c, rq);
     bool in_any_mode = (rule->flags & JOB_CATALOG) && is_primary(c->worker);
-    if (!in_any_mode && !is_proxied(c)) return after_jobs(c, rq);
+    if (!in_any_mode && !is_proxied(c, rq)) return after_jobs(c, rq);
     return rule->route != NULL ? rule->route(c, rq) : to_primaries(c, rq, rule);
 }
 
@@ -290,7 +293,8 @@ static bool may_follow_definitions(struct conn *c, const struct request *rq)
 bool proxy_admit(struct conn *c, struct request *rq)
 {
     bool direct = cluster_opts.mode == CLUSTER_MODE_REDIRECT && proxy__of(c) == NULL &&
-                  !workspace_is_bound(c) && rq->spec->keys.first > 0;
+                  !workspace_is_bound(c) && rq->spec->keys.first > 0 &&
+                  !(c->flags & CONN_ADMIN_PORT);
     if (!direct && catalog_takes(c, rq)) return admit_definition(c, rq);
     if (!direct && !may_follow_definitions(c, rq)) return false;
     enum proxy_verdict verdict = direct ? PROXY_LOCAL : proxy__route(c, rq);

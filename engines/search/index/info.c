@@ -491,6 +491,11 @@ bool answer_tags(struct engine_state *e, struct engine_answer *a, uint32_t budge
     struct asked q;
     arena_init(&arena);
     question_read(&q, a->question, &arena);
+    if (q.argc > 3) { /* query/trace.c says why FT.TRACE comes this way. */
+        bool again = answer_trace(e, a, &q, budget_us);
+        arena_free(&arena);
+        return again;
+    }
     struct index *ix = catalog_look(e, q.db, q.argv[1]);
     const struct field *f = ix == NULL ? NULL : definition_field(ix->def, q.argv[2]);
     arena_free(&arena);

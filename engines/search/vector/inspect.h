@@ -12,4 +12,23 @@ uint32_t vectors_links(const struct vectors *v, uint32_t doc, uint32_t level, ui
 /* vectors_free() for `max` nodes at a time; *cursor is 0 at first. True: it is gone. */
 bool vectors_free_slice(struct vectors *v, uint32_t *cursor, uint32_t max);
 
+#define TRACE_STEPS_MAX 512u
+/* A node that a search has compared with its query. */
+struct vector_step {
+    uint32_t doc, layer;
+    int32_t
+        from; /* The step whose link led here, or that the search came down from; -1 for an entry point. */
+    float distance; /* Estimated from the node's code. */
+    bool followed;  /* The search went on to its neighbours. */
+    bool removed;   /* Its document is gone. */
+};
+struct vector_trace {
+    uint64_t vectors, linked;
+    uint32_t m, count; /* No steps: a search would compare all vectors, and use no graph. */
+    struct vector_step steps[TRACE_STEPS_MAX];
+};
+/* Records the way of a search without a filter. Returns RC_INVALID for a blob that vectors_put() would refuse. */
+MUST_CHECK enum rc vectors_trace(struct vectors *v, struct bytes blob, uint32_t ef,
+                                 struct vector_trace *out);
+
 #endif

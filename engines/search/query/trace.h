@@ -1,0 +1,16 @@
+/* engines/search/query/trace.h: the way of a vector search through the HNSW layers, as FT.TRACE and VSIM … TRACE reply it. */
+#ifndef MOON_SEARCH_QUERY_TRACE_H
+#define MOON_SEARCH_QUERY_TRACE_H
+
+#include "engines/search/vector/inspect.h"
+#include "shard/resp/reply.h"
+
+#define TRACE_EF_PRESET 64u
+#define TRACE_EF_MAX 200u
+
+/* Returns the name of a document, or a view of NULL if it is gone. */
+typedef struct bytes trace_name(const void *ctx, uint32_t doc);
+void trace_reply(struct reply *r, const struct vector_trace *t, trace_name *name_of,
+                 const void *ctx);
+
+#endif

@@ -1,0 +1,270 @@
+/* node/http/operation.c: /api/v1/operation, by which the console rebalances, fails over, drains, backs up and restores.
+ *
+ * moonctl does these things already, so the node runs it as a child process, logged in as the user who asked. The request
+ * chooses from a table of actions; it never names a program, a host or a folder. A plan or a list runs on the thread of the
+ * request. A change runs on a thread of its own, one at a time, and outlasts the request. */
+#include "node/http/http_priv.h"
+
+#include <ctype.h>
+#include <stdio.h>
+
+#include "node/config/tls.h"
+#include "node/http/child.h"
+#include "node/node.h"
+#include "shard/base/log.h"
+#include "shard/rt/sock.h"
+
+enum { PLACE = 1, BACKUP = 2, NODE = 4, ASKS = 8, ONLY_READS = 16 };
+static const struct action {
+    const char *name, *words[2];
+    uint32_t
+        flags; /* What follows the words, and whether moonctl has --dry-run and --yes for it (ASKS). */
+} actions[] = {
+    {"rebalance", {"slots", "rebalance"}, ASKS},      {"failover", {"failover"}, NODE | ASKS},
+    {"drain", {"node", "drain"}, NODE | ASKS},        {"remove", {"node", "remove"}, NODE | ASKS},
+    {"backup", {"backup", "create"}, PLACE},          {"verify", {"backup", "verify"}, BACKUP},
+    {"list", {"backup", "list"}, PLACE | ONLY_READS}, {"restore", {"restore"}, BACKUP | ASKS},
+};
+
+/* The newest change. The lock guards the pointer; a child that runs is never replaced. */
+static struct child *current;
+static pthread_t current_thread;
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+
+/* moonctl checks the rights for what it does. This check is for starting a process at all, and for reading what it prints. */
+static bool may_operate(struct exchange *x)
+{
+    struct resp_value reply;
+    LINK_ADD(&x->upstream, BYTES_LIT("BACKUP.STATE"), BYTES_LIT("0"));
+    if (!http__reply(x, &reply)) return false;
+    return reply.type != RESP_ERROR || !fields_skip(&reply.text, "NOPERM") ||
+           http__refuse(x, 403,
+                        "NOPERM operations need a user with +@admin and without a workspace");
+}
+
+static void backup_place(char *out, size_t cap)
+{
+    const char *url = http_opts.backup_url;
+    bool as_given = url[0] == '/' || strncmp(url, "s3://", 5) == 0;
+    (void)snprintf(out, cap, "%s%s%s", as_given ? "" : node.dir, as_given ? "" : "/", url);
+}
+
+static bool is_backup_name(struct bytes name)
+{
+    for (size_t i = 0; i < name.len; i++)
+        if (!isalnum(name.data[i]) && (i == 0 || (name.data[i] != '.' && name.data[i] != '-')))
+            return false;
+    return name.len > 0 && name.len < 100;
+}
+
+static bool add_place(struct exchange *x, struct child *c, bool of_one_backup)
+{
+    char place[1024];
+    struct bytes name = http_json_text(x->json, "backup", "");
+    backup_place(place, sizeof place);
+    if (of_one_backup && !is_backup_name(name))
+        return http__refuse(x, 400, "\"backup\" must be a name that the action \"list\" shows.");
+    child_add(c, "%s%s%.*s", place, of_one_backup ? "/" : "", of_one_backup ? (int)name.len : 0,
+              (const char *)name.data);
+    return true;
+}
+
+static bool add_restore_options(struct exchange *x, struct child *c)
+{
+    static const char *const options[] = {"at", "prefix"};
+    struct bytes mode = http_json_text(x->json, "existing", "refuse");
+    if (bytes_is(mode, "replace") || bytes_is(mode, "merge"))
+        child_add(c, bytes_is(mode, "merge") ? "--merge" : "--replace");
+    else if (!bytes_is(mode, "refuse"))
+        return http__refuse(x, 400, "\"existing\" must be \"refuse\", \"merge\" or \"replace\".");
+    for (size_t i = 0; i < COUNT_OF(options); i++) {
+        const json_t *given = json_object_get(x->json, options[i]);
+        struct bytes value = http_json_text(x->json, options[i], "");
+        if (given != NULL && (!json_is_string(given) || value.len > 4096 ||
+                              memchr(value.data, 0, value.len) != NULL))
+            return http__refuse(x, 400, "\"%s\" must be a short text without a zero byte.",
+                                options[i]);
+        if (value.len > 0) child_add(c, "--%s=%s", options[i], json_string_value(given));
+    }
+    return true;
+}
+
+/* ---- how moonctl reaches the node */
+
+static void add_tls(struct child *c, const struct tls_opts *t)
+{
+    bool has_own = t->client_cert[0] != 0;
+    child_add(c, "--tls");
+    if (t->ca_file[0] != 0) child_add(c, "--cacert=%s", t->ca_file);
+    child_add(c, "--cert=%s", has_own ? t->client_cert : t->cert);
+    child_add(c, "--key=%s", has_own ? t->client_key : t->key);
+}
+
+/* The address comes from CLUSTER NODES, so the user's password goes to members only. An empty id means this node. */
+static bool add_member(struct exchange *x, struct child *c, struct bytes id)
+{
+    struct resp_value nodes;
+    LINK_ADD(&x->upstream, BYTES_LIT("CLUSTER"), BYTES_LIT("NODES"));
+    if (!http__good_reply(x, &nodes)) return false;
+    for (struct bytes rest = nodes.text; rest.len > 0;) {
+        struct bytes line = fields_cut(&rest, '\n'), own_id = fields_cut(&line, ' '),
+                     both = fields_cut(&line, ' '), address = fields_cut(&both, '@');
+        if (id.len > 0 ? !bytes_equal(id, own_id) : !fields_skip(&line, "myself")) continue;
+        const uint8_t *colon = memrchr(address.data, ':', address.len);
+        if (colon == NULL) break;
+        int host_len = (int)(colon - address.data);
+        if (host_len > 0) child_add(c, "--host=%.*s", host_len, (const char *)address.data);
+        child_add(c, "--port=%.*s", (int)address.len - host_len - 1, (const char *)colon + 1);
+        return true;
+    }
+    return http__refuse(x, 400, "\"node\" must be the id of a member: see CLUSTER NODES.");
+}
+
+static bool add_target(struct exchange *x, struct child *c, const struct action *a)
+{
+    struct bytes id = http_json_text(x->json, "node", "");
+    if ((a->flags & NODE) && id.len == 0)
+        return http__refuse(x, 400, "This action needs \"node\": the id of a member.");
+    bool by_member = config.cluster_enabled || (a->flags & NODE);
+    config_lock();
+    const char *bound = config.bind[0] + (config.bind[0][0] == '-');
+    bool is_any = config.bind_count == 0 || bound[0] == '*' || sock_scope_of(bound) == SOCK_ANY ||
+                  strcmp(bound, "::*") == 0;
+    uint32_t port = config.port != 0 ? config.port : config.tls_port;
+    if (config.port == 0 && port != 0) add_tls(c, &tls_opts);
+    if (!by_member && port == 0) {
+        child_add(c, "--socket=%s", config.unixsocket);
+    } else if (!by_member) {
+        child_add(c, "--host=%s", !is_any ? bound : bound[0] == ':' ? "::1" : "127.0.0.1");
+        child_add(c, "--port=%u", port);
+    }
+    config_unlock();
+    return !by_member || add_member(x, c, a->flags & NODE ? id : BYTES_LIT(""));
+}
+
+/* A session keeps only the hash of its password, and moonctl needs the password itself. */
+static bool add_login(struct exchange *x, struct child *c)
+{
+    char hash[SHA256_TEXT];
+    struct bytes password = http_json_text(x->json, "password", "");
+    if (x->who.kind != HTTP_PASSWORD) return true;
+    sha256_text(password, hash);
+    if (memcmp(hash, x->who.password_hash, sizeof hash) != 0) {
+        http__count_failed_login(x);
+        return http__refuse(x, 403, "This action needs the password that you logged in with.");
+    }
+    child_add(c, "--user=%s", x->who.user);
+    child_set_password(c, password.len > 0 ? password : BYTES_LIT("-")); /* nopass takes any. */
+    return true;
+}
+
+static bool add_words(struct exchange *x, struct child *c, const struct action *a, bool is_plan)
+{
+    for (size_t i = 0; i < COUNT_OF(a->words) && a->words[i] != NULL; i++)
+        child_add(c, "%s", a->words[i]);
+    if ((a->flags & (PLACE | BACKUP)) && !add_place(x, c, a->flags & BACKUP)) return false;
+    if (a->flags & ONLY_READS) {
+        child_add(c, "--output=json");
+        return true;
+    }
+    if (is_plan && !(a->flags & ASKS))
+        return http__refuse(x, 400, "The action \"%s\" has no dry run.", a->name);
+    if (a->flags & ASKS) child_add(c, is_plan ? "--dry-run" : "--yes");
+    if ((a->flags & BACKUP) && (a->flags & ASKS) && !add_restore_options(x, c)) return false;
+    return add_target(x, c, a) && add_login(x, c);
+}
+
+/* ---- the routes */
+
+static void respond(struct exchange *x, struct child *c)
+{
+    char place[1024];
+    backup_place(place, sizeof place);
+    buf_addf(&x->body, "{\"backup_url\":");
+    to_json_text(&x->body, bytes_of(place));
+    buf_addf(&x->body, ",\"operation\":");
+    if (c != NULL)
+        child_describe(c, &x->body);
+    else
+        buf_addf(&x->body, "null");
+    buf_add_byte(&x->body, '}');
+}
+
+void http__operation_show(struct exchange *x)
+{
+    if (!may_operate(x)) return;
+    pthread_mutex_lock(&lock);
+    if (current != NULL && x->request.parser.method == HTTP_DELETE) child_cancel(current);
+    respond(x, current);
+    pthread_mutex_unlock(&lock);
+    http__respond_json(x);
+}
+
+static void *run_change(void *child)
+{
+    child_run(child, INT64_MAX);
+    return NULL;
+}
+
+/* The caller holds the lock, or is the only thread left. */
+static void forget_current(void)
+{
+    if (current == NULL) return;
+    (void)pthread_join(current_thread, NULL);
+    child_free(current);
+    current = NULL;
+}
+
+/* Takes the child. */
+static void start_change(struct exchange *x, struct child *c, const struct action *a)
+{
+    pthread_mutex_lock(&lock);
+    bool busy = current != NULL && !child_has_ended(current);
+    if (!busy) forget_current();
+    int error = busy ? 0 : pthread_create(&current_thread, NULL, run_change, c);
+    if (!busy && error == 0) respond(x, current = c);
+    pthread_mutex_unlock(&lock);
+    if (busy || error != 0) child_free(c);
+    if (busy) {
+        (void)http__refuse(x, 409, "Another operation is running. Wait for its end, or cancel it.");
+    } else if (error != 0) {
+        (void)http__refuse(x, 503, "The node cannot start a thread: %s.", strerror(error));
+    } else {
+        log_notice("admin", "user %s at %s has started the operation \"%s\"",
+                   x->who.kind == HTTP_PASSWORD ? x->who.user : "default", x->stream->peer,
+                   a->name);
+        http__respond_json(x);
+    }
+}
+
+void http__operation_begin(struct exchange *x)
+{
+    const struct action *a = actions;
+    const json_t *dry_run = json_object_get(x->json, "dry_run");
+    while (a < actions + COUNT_OF(actions) &&
+           !bytes_is(http_json_text(x->json, "action", ""), a->name))
+        a++;
+    if (!may_operate(x)) return;
+    if (a == actions + COUNT_OF(actions) || (dry_run != NULL && !json_is_boolean(dry_run))) {
+        (void)http__refuse(x, 400,
+                           "\"action\" must be rebalance, failover, drain, remove, backup, verify, "
+                           "list or restore, and \"dry_run\" true or false.");
+        return;
+    }
+    struct child *c = child_new(a->name);
+    if (!add_words(x, c, a, json_is_true(dry_run))) {
+        child_free(c);
+    } else if (json_is_true(dry_run) || (a->flags & ONLY_READS)) {
+        child_run(c, x->deadline_ms);
+        respond(x, c);
+        child_free(c);
+        http__respond_json(x);
+    } else {
+        start_change(x, c, a);
+    }
+}
+
+void http__end_operation(void)
+{
+    forget_current();
+}
