@@ -34,6 +34,7 @@ enum cli_exit cli_cluster(int argc, char **argv);
 enum cli_exit cli_completion(int argc, char **argv);
 enum cli_exit cli_config(int argc, char **argv);
 enum cli_exit cli_data(int argc, char **argv);
+enum cli_exit cli_demo(int argc, char **argv);
 enum cli_exit cli_doctor(int argc, char **argv);
 enum cli_exit cli_export(int argc, char **argv);
 enum cli_exit cli_failover(int argc, char **argv);

@@ -18,6 +18,7 @@ static const struct cli_verb verbs[] = {
     {"completion", "Print the completion script for bash, zsh or fish", cli_completion},
     {"config", "Show, change, compare and check settings", cli_config},
     {"data", "Check or repair the files of a stopped node", cli_data},
+    {"demo", "Load sample data: keys, vectors, a graph and a queue", cli_demo},
     {"doctor", "Look for trouble in the settings and the machine of a node", cli_doctor},
     {"export", "Write the keys of a node or a cluster to a file for Redis", cli_export},
     {"failover", "Make a replica the primary of its group", cli_failover},

@@ -35,6 +35,7 @@ static const struct route {
     {"/api/v1/operation", HTTP_GET, USER, http__operation_show},
     {"/api/v1/operation", HTTP_POST, USER, http__operation_begin},
     {"/api/v1/operation", HTTP_DELETE, USER, http__operation_show}, /* It cancels first. */
+    {"/api/v1/sample", HTTP_POST, USER, http__sample},
     {"/api/v1/events", HTTP_GET, USER, http__events},
     {"/api/v1/ws", HTTP_GET, USER, http__websocket},
 };
