@@ -1,4 +1,4 @@
-# From the root of the tree: docker build -f deploy/Containerfile -t moon:0.1.0 .
+# Builds the container image: docker build -t moon .
 ARG BASE=debian:12-slim
 
 FROM $BASE AS build
@@ -14,6 +14,7 @@ LABEL org.opencontainers.image.title="Moon" \
 RUN apt-get update && apt-get install -y --no-install-recommends libjemalloc2 liburing2 libssl3 liblz4-1 libstemmer0d libutf8proc2 \
     libpcre2-8-0 libprotobuf-c1 libraft2 libhttp-parser2.9 libjansson4 libedit2 libcurl4 ca-certificates && rm -rf /var/lib/apt/lists/*
 COPY --from=build /src/build/release/moon /src/build/release/moonctl /usr/local/bin/
+COPY deploy/container-entry /usr/local/bin/
 # Group 0 may write, too: some platforms choose the user themselves.
 RUN useradd --uid 10001 --no-create-home --home-dir /data moon && install -d -o moon -g 0 -m 770 /data
 USER 10001
@@ -25,4 +26,4 @@ EXPOSE 6379 9100 16379
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=10s --start-period=10m \
     CMD MOONCTL_AUTH="${MOONCTL_AUTH:-default:$MOON_REQUIREPASS}" moonctl health --local || exit 1
-ENTRYPOINT ["moon"]
+ENTRYPOINT ["container-entry"]

@@ -3,8 +3,10 @@
 #include <inttypes.h>
 #include <math.h>
 
+#include "engines/graph/named.h"
 #include "shard/base/num.h"
 
+#define NAME_HINT "GRAPH.ADDNODE key name :Label makes a node with a name"
 #define VECTOR_BYTES_MAX (1u << 20)
 
 bool gargs_more(struct gargs *a)
@@ -48,8 +50,21 @@ double gargs_float(struct gargs *a, const char *what)
     return 0;
 }
 
+/* A name wins over an id that is spelled the same. A number is looked up in indexes only, so that an id never costs a scan. */
 struct gvalue gargs_entity(struct gargs *a, bool edge)
 {
+    if (!edge && gargs_more(a)) {
+        uint32_t node = GRAPH_NONE;
+        int64_t unused;
+        bool is_number = num_parse_i64(a->argv[a->at], &unused);
+        if (!is_number && !gnamed_in_use(a->c))
+            gctx_fail(a->c,
+                      "ERR the id must be an integer, as this graph has no names. " NAME_HINT);
+        if (gnamed_find(a->c, a->argv[a->at], !is_number, &node) || !is_number) {
+            a->at++;
+            return gv_node(node);
+        }
+    }
     uint32_t id = (uint32_t)gargs_integer(a, "the id", 0, UINT32_MAX);
     return edge ? gv_edge(id) : gv_node(id);
 }
@@ -57,8 +72,12 @@ struct gvalue gargs_entity(struct gargs *a, bool edge)
 struct gvalue gargs_existing(struct gargs *a, bool edge)
 {
     struct gvalue v = gargs_entity(a, edge);
-    if (!graph_exists(a->c->txn, v))
+    if (a->c->failed || graph_exists(a->c->txn, v)) return v;
+    if (edge || v.id != GRAPH_NONE)
         gctx_fail(a->c, "ERR %s not found: %u", edge ? "edge" : "node", v.id);
+    else
+        gctx_fail(a->c, "ERR node not found: '%.*s' is neither an id nor a name. " NAME_HINT,
+                  GARGS_SHOWN(a->argv[a->at - 1]));
     return v;
 }
 

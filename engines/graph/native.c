@@ -1,7 +1,9 @@
 /* Commands about one node or edge, and GRAPH.CONSTRAINT. */
+#include <ctype.h>
 #include <math.h>
 
 #include "engines/graph/job.h"
+#include "engines/graph/named.h"
 #include "engines/graph/store/valid.h"
 
 /* A float needs its point, so that "007" and "12e4" stay the strings they are. */
@@ -15,16 +17,37 @@ static struct gvalue guess_value(struct bytes text)
     return gv_string(text);
 }
 
-static bool take_name(struct gargs *a, enum graph_names kind, uint32_t *id_out)
+static bool add_name(struct gargs *a, enum graph_names kind, struct bytes name, uint32_t *id_out)
 {
-    struct bytes name = gargs_text(a, "a name");
     if (name.len == 0) gctx_fail(a->c, "ERR a label, type or property name cannot be empty");
     return !a->c->failed && graph_name_add(a->c, kind, name, id_out);
 }
 
-/* All remaining arguments. */
+static bool take_name(struct gargs *a, enum graph_names kind, uint32_t *id_out)
+{
+    return add_name(a, kind, gargs_text(a, "a name"), id_out);
+}
+
+static bool begins_json(struct bytes word)
+{
+    size_t at = 0;
+    while (at < word.len && at < 256 && isspace(word.data[at]))
+        at++;
+    return at < word.len && word.data[at] == '{';
+}
+
+/* Tells whether the argument at `at` is a JSON object of properties. Only VECTOR or WEIGHT may follow such an object. */
+static bool is_json_at(const struct gargs *a, uint32_t at)
+{
+    return at < a->argc && begins_json(a->argv[at]) &&
+           (at + 1 == a->argc || bytes_is(a->argv[at + 1], "VECTOR") ||
+            bytes_is(a->argv[at + 1], "WEIGHT"));
+}
+
+/* Sets properties from all remaining arguments. */
 static bool set_properties(struct gargs *a, struct gvalue entity)
 {
+    if (is_json_at(a, a->at) && !gnamed_set_json(a->c, entity, a->argv[a->at++])) return false;
     while (gargs_more(a)) {
         struct gvalue value;
         uint32_t key;
@@ -42,13 +65,43 @@ static bool set_properties(struct gargs *a, struct gvalue entity)
     return gargs_end(a);
 }
 
+static bool begins_upper(struct bytes word)
+{
+    return word.len > 0 && isupper(word.data[0]);
+}
+
+static bool has_only_letters(struct bytes word)
+{
+    for (size_t i = 0; i < word.len && i < 256; i++)
+        if (word.data[i] < 0x80 && !isalpha(word.data[i]) && word.data[i] != '_') return false;
+    return true;
+}
+
+/* `name Label {json}` has the same shape as `Label property {json}`, which stores the JSON as a string. Spelling decides, as
+ * docs/guides/graph.md tells: a label begins with a capital or a colon, and has no digits if it begins in lower case. */
+static bool begins_with_name(const struct gargs *a)
+{
+    if (a->at + 2 > a->argc || begins_json(a->argv[a->at + 1])) return false;
+    struct bytes first = a->argv[a->at], second = a->argv[a->at + 1];
+    bool has_json = is_json_at(a, a->at + 2);
+    if (!has_json && a->at + 2 < a->argc) return false;
+    if (begins_upper(second) || (second.len > 0 && second.data[0] == ':')) return true;
+    return has_json && !begins_upper(first) && !has_only_letters(first);
+}
+
 static bool add_node(struct gargs *a, struct greply *out)
 {
+    bool named = begins_with_name(a);
+    struct bytes name = named ? gargs_text(a, "the name") : BYTES_LIT("");
+    struct bytes text = gargs_text(a, "the label");
     uint32_t label, id;
-    if (!take_name(a, GRAPH_LABELS, &label) || !graph_create_node(a->c, &label, 1, NULL, 0, &id))
+    if (named && text.len > 0 && text.data[0] == ':')
+        text = bytes_view(text.data + 1, text.len - 1);
+    if (!add_name(a, GRAPH_LABELS, text, &label) ||
+        !graph_create_node(a->c, &label, 1, NULL, 0, &id))
         return false;
     reply_i64(&out->r, id);
-    return set_properties(a, gv_node(id));
+    return set_properties(a, gv_node(id)) && (!named || gnamed_assign(a->c, id, text, name));
 }
 
 static bool add_edge(struct gargs *a, struct greply *out)

@@ -87,8 +87,8 @@ bool config__parse_bool(struct bytes text, bool *out)
 bool config__lenient_bool(struct bytes text, bool *out)
 {
     if (config__parse_bool(text, out)) return true;
-    *out = bytes_is(text, "true") || bytes_is(text, "1");
-    return *out || bytes_is(text, "false") || bytes_is(text, "0");
+    *out = bytes_is(text, "true") || bytes_is(text, "1") || bytes_is(text, "enable");
+    return *out || bytes_is(text, "false") || bytes_is(text, "0") || bytes_is(text, "disable");
 }
 
 static bool in_range(const struct directive *d, int64_t v, bool overflown, const char **error_out)

@@ -148,6 +148,7 @@ static const struct {
 } other_words[] = {
     {"sentinel", true,
      "Moon needs no sentinel: the nodes of a cluster with one group answer its clients"},
+    {"db-maxmemory", true, "give a workspace a quota instead (WS CREATE … BYTES)"},
     {"loadmodule", false,
      "modules written for other servers cannot be loaded, their commands are unknown"},
 };
@@ -278,7 +279,7 @@ static void refuse(const struct given *g, const char *error, struct buf *why)
 static bool takes_words(const struct given *g, struct buf *why)
 {
     bool several = g->d->several || g->d->repeats || g->d->type == CONFIG_LIST;
-    if (g->words == 1 || several) return true;
+    if (g->words == 1 || several || (g->words == 0 && g->d->or_none)) return true;
     refuse(g,
            g->words == 0
                ? "wrong number of arguments: it has no value"
@@ -292,6 +293,7 @@ static void value_of(const struct given *g, struct buf *out)
 {
     bool flag;
     struct bytes text = buf_bytes(&g->text);
+    if (g->d->type == CONFIG_BOOL && g->words == 0) text = BYTES_LIT("yes");
     if (g->d->type == CONFIG_BOOL && config__lenient_bool(text, &flag))
         text = flag ? BYTES_LIT("yes") : BYTES_LIT("no");
     if (g->d->off != NULL && bytes_is(text, g->d->off)) text = bytes_of(g->d->preset);

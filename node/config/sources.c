@@ -136,7 +136,8 @@ static void take_variable(const char *where, const char *name, const char *value
         return;
     }
     if (is_service_link(d, value)) return;
-    if (value[0] == 0 && !d->or_none) return; /* so compose files pass on what is not set */
+    /* Compose files pass on unset variables as empty ones. */
+    if (value[0] == 0 && (!d->or_none || d->type == CONFIG_BOOL)) return;
     config__take(words, 2, FROM_ENVIRONMENT, where);
 }
 

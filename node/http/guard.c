@@ -30,11 +30,11 @@ static uint64_t address_of(const struct exchange *x)
 }
 
 /* False: the bucket is full. Then only what is `forced` is added. */
-static bool charge(double *bucket, double ms, bool forced)
+static bool charge(double *bucket, double ms, double burst_ms, bool forced)
 {
     double now_ms = (double)http__now_ms();
     pthread_mutex_lock(&buckets_lock);
-    bool fits = *bucket - now_ms < BURST_MS;
+    bool fits = *bucket - now_ms < burst_ms;
     if (fits || forced) *bucket = fmax(*bucket, now_ms) + ms;
     pthread_mutex_unlock(&buckets_lock);
     return fits;
@@ -51,7 +51,7 @@ bool http__may_try_login(struct exchange *x)
 {
     if (x->policy.rate_limit == 0 || x->who.kind != HTTP_PASSWORD || x->who.token[0] != 0)
         return true;
-    if (charge(login_bucket_of(x), 0, false)) return true;
+    if (charge(login_bucket_of(x), 0, BURST_MS, false)) return true;
     buf_addf(&x->headers, "Retry-After: 1\r\n");
     return http__refuse(x, 429,
                         "Too many failed logins as this user from this address. Wait a second.");
@@ -59,7 +59,7 @@ bool http__may_try_login(struct exchange *x)
 
 void http__count_failed_login(const struct exchange *x)
 {
-    if (x->policy.rate_limit > 0) (void)charge(login_bucket_of(x), FAILED_LOGIN_MS, true);
+    if (x->policy.rate_limit > 0) (void)charge(login_bucket_of(x), FAILED_LOGIN_MS, BURST_MS, true);
 }
 
 /* Of a setting whose items stand between blanks or commas. Empty: no more. */
@@ -86,9 +86,8 @@ static bool is_known_host(const struct exchange *x, struct bytes name)
     return false;
 }
 
-static bool is_listed_origin(const struct exchange *x, struct bytes origin)
+static bool is_listed_origin(const char *list, struct bytes origin)
 {
-    const char *list = x->policy.origins;
     for (struct bytes item; (item = next_item(&list)).len > 0;) {
         if (item.data[item.len - 1] == '/') item.len--;
         if (origin.len > 0 && bytes_equal_nocase(item, origin)) return true;
@@ -108,7 +107,8 @@ bool http__guard(struct exchange *x)
 {
     struct bytes host = http_request_host(&x->request), name = without_port(host);
     struct bytes origin = http_request_header(&x->request, "Origin");
-    if (is_listed_origin(x, origin))
+    if (is_listed_origin(x->policy.origins, origin) ||
+        is_listed_origin(x->policy.console_origins, origin))
         buf_addf(&x->headers, "Access-Control-Allow-Origin: %.*s\r\n", (int)origin.len,
                  (const char *)origin.data);
     else if (origin.len > 0 && !is_own_origin(origin, host))
@@ -121,9 +121,11 @@ bool http__guard(struct exchange *x)
                             "This node does not go by the name %.*s. Use its IP address, or add "
                             "the name to admin-hosts.",
                             (int)name.len, (const char *)name.data);
-    if (x->policy.rate_limit == 0 ||
-        charge(&empty_at_ms[address_of(x) % BUCKETS], 1000.0 / x->policy.rate_limit, false))
-        return true;
+    if (x->policy.rate_limit == 0) return true;
+    double request_ms = 1000.0 / x->policy.rate_limit;
+    double burst_ms =
+        x->policy.rate_burst > 0 ? (x->policy.rate_burst - 0.5) * request_ms : BURST_MS;
+    if (charge(&empty_at_ms[address_of(x) % BUCKETS], request_ms, burst_ms, false)) return true;
     buf_addf(&x->headers, "Retry-After: 1\r\n");
     return http__refuse(x, 429,
                         "Too many requests from this address (admin-rate-limit %u a second).",

@@ -6,9 +6,9 @@
 
 /* What CONFIG SET may change. No barrier pauses the port's threads: each request takes a copy under config_lock(). */
 struct http_policy {
-    bool protected_mode, metrics_login, redis_names;
-    char hosts[1024], origins[1024];
-    uint32_t rate_limit, session_s;
+    bool protected_mode, metrics_login, redis_names, auth_required;
+    char hosts[1024], origins[1024], console_origins[1024];
+    uint32_t rate_limit, rate_burst, session_s;
 };
 extern struct http_opts {
     uint32_t port, bind_count;
@@ -16,6 +16,7 @@ extern struct http_opts {
     bool tls;
     bool asked_for;       /* else the node does without the port if it cannot have it */
     char backup_url[512]; /* A folder or s3://bucket/prefix. */
+    char secret[256];     /* The setting console-auth-secret; empty if there is none. */
     struct http_policy policy;
 } http_opts;
 

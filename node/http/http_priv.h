@@ -29,7 +29,8 @@ struct http_stream {
 };
 
 struct http_credentials {
-    enum { HTTP_ANONYMOUS, HTTP_PASSWORD, HTTP_NODE } kind; /* the node itself may do everything */
+    /* HTTP_SECRET knows console-auth-secret and acts as the default user. HTTP_NODE is the node itself, which may do everything. */
+    enum { HTTP_ANONYMOUS, HTTP_PASSWORD, HTTP_SECRET, HTTP_NODE } kind;
     char user[256];
     char password_hash[SHA256_TEXT];
     char token[HTTP_TOKEN_CHARS + 1]; /* empty: no session */
@@ -122,6 +123,7 @@ void http__end_operation(void);
 
 /* ---- the handlers of routes.c */
 typedef void http_handler(struct exchange *x);
+http_handler http__sample;
 http_handler http__health, http__ready, http__metrics, http__file, http__to_console,
     http__session_show, http__session_begin, http__session_end, http__command, http__batch,
     http__projection, http__events, http__websocket, http__settings, http__operation_show,

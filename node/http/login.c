@@ -7,6 +7,7 @@
 
 #include "shard/base/base64.h"
 #include "shard/base/rng.h"
+#include "shard/rt/cipher.h"
 
 #define SESSIONS_MAX 1024u /* one more ends the oldest */
 /* Browsers share cookies between the ports of a host. */
@@ -61,9 +62,51 @@ bool http__session_is_over(const struct exchange *x)
 
 /* ---- credentials of a request */
 
+/* The time that this takes does not depend on where the texts differ. */
+static bool same_secret(struct bytes a, struct bytes b)
+{
+    char hash_a[SHA256_TEXT], hash_b[SHA256_TEXT];
+    int differs = 0;
+    sha256_text(a, hash_a);
+    sha256_text(b, hash_b);
+    for (size_t i = 0; i < SHA256_TEXT; i++)
+        differs |= hash_a[i] ^ hash_b[i];
+    return differs == 0;
+}
+
+/* A signed token is `name.signature`. The signature is HMAC-SHA256(secret, name) in base64url without padding. */
+static bool is_signed(struct bytes token)
+{
+    const uint8_t *dot = token.len > 0 ? memrchr(token.data, '.', token.len) : NULL;
+    if (dot == NULL) return false;
+    struct bytes name = bytes_view(token.data, (size_t)(dot - token.data));
+    uint8_t mac[CIPHER_HMAC_BYTES];
+    struct buf expected;
+    cipher_hmac(bytes_of(http_opts.secret), name, mac);
+    buf_init(&expected, MEM_CONN);
+    base64_encode(&expected, bytes_view(mac, sizeof mac));
+    expected.len--; /* 32 bytes have one character of padding. */
+    for (uint8_t *c = expected.data; c < expected.data + expected.len; c++)
+        *c = *c == '+' ? '-' : *c == '/' ? '_' : *c;
+    bool same = same_secret(buf_bytes(&expected), bytes_view(dot + 1, token.len - name.len - 1));
+    buf_free(&expected);
+    return same;
+}
+
+/* Accepts console-auth-secret itself, or a token signed with it. */
+static bool read_secret(struct bytes given, struct http_credentials *out)
+{
+    if (http_opts.secret[0] == 0 ||
+        (!same_secret(given, bytes_of(http_opts.secret)) && !is_signed(given)))
+        return false;
+    *out = (struct http_credentials){.kind = HTTP_SECRET, .user = "default"};
+    return true;
+}
+
 static bool set_password(struct http_credentials *who, struct bytes user, struct bytes password)
 {
     if (user.len == 0) user = BYTES_LIT("default");
+    if (bytes_is(user, "default") && read_secret(password, who)) return true;
     if (user.len >= sizeof who->user || memchr(user.data, 0, user.len) != NULL) return false;
     *who = (struct http_credentials){.kind = HTTP_PASSWORD};
     memcpy(who->user, user.data, user.len);
@@ -86,7 +129,10 @@ static bool read_basic(struct bytes encoded, struct http_credentials *out)
 static bool read_credentials(struct exchange *x)
 {
     struct bytes given = http_request_header(&x->request, "Authorization");
-    if (fields_skip(&given, "Bearer ")) return read_session(fields_cut(&given, '\n'), &x->who);
+    if (fields_skip(&given, "Bearer ")) {
+        struct bytes token = fields_cut(&given, '\n');
+        return read_session(token, &x->who) || read_secret(token, &x->who);
+    }
     if (fields_skip(&given, "Basic ")) return read_basic(fields_cut(&given, '\n'), &x->who);
     char prefix[32];
     (void)snprintf(prefix, sizeof prefix, COOKIE_NAME "=", http_opts.port);
@@ -101,6 +147,14 @@ static bool accept_or_refuse(struct exchange *x, enum http_admission admission)
 {
     if (admission == HTTP_ADMITTED || admission == HTTP_UNAVAILABLE)
         return admission == HTTP_ADMITTED;
+    if (admission == HTTP_PROTECTED && x->policy.auth_required) {
+        if (x->who.kind == HTTP_PASSWORD) http__count_failed_login(x);
+        buf_addf(&x->headers, "WWW-Authenticate: Bearer realm=\"moon-console\"\r\n");
+        return http__refuse(
+            x, 401,
+            "This node has console-auth-required. Log in with console-auth-secret "
+            "as the password, with a token signed by it, or as a user with a password.");
+    }
     if (admission == HTTP_PROTECTED)
         return http__refuse(
             x, 401,

@@ -109,7 +109,7 @@ static bool read_certificate(void)
         tls_context_free(fresh);
         failed = true;
     }
-    if (failed && !server.certificate_failed) log_warning("admin", "admin-tls: %s", why);
+    if (failed && !server.certificate_failed) log_warning("admin", "admin-tls: %s{reason}", why);
     server.certificate_failed = failed;
     server.certificate_read_ms = http__now_ms();
     if (failed) return false;
@@ -250,17 +250,19 @@ static bool listen_on(const char *address)
     if (fd >= 0) {
         char name[64];
         sock_local_name(fd, name, sizeof name);
-        log_notice("admin", "Console and metrics at http%s://%s/", http_opts.tls ? "s" : "", name);
+        log_notice("admin", "Console and metrics at http%s://%s{name}/", http_opts.tls ? "s" : "",
+                   name);
         server.listeners[server.listener_count++] = (struct pollfd){.fd = fd, .events = POLLIN};
     } else if (!http_opts.asked_for) {
-        log_notice("admin",
-                   "No console and no metrics: port %u is taken. Choose another with --admin-port.",
-                   http_opts.port);
-    } else if (!optional) {
-        log_warning(
+        log_notice(
             "admin",
-            "cannot listen on %s port %u: %s. Choose another with --admin-port, or 0 for none.",
-            address, http_opts.port, strerror(-fd));
+            "No console and no metrics: port %u{port} is taken. Choose another with --admin-port.",
+            http_opts.port);
+    } else if (!optional) {
+        log_warning("admin",
+                    "cannot listen on %s{address} port %u{port}: %s{error}. Choose another with "
+                    "--admin-port, or 0 for none.",
+                    address, http_opts.port, strerror(-fd));
         return false;
     }
     return true;
@@ -291,7 +293,8 @@ void http_start(void)
     if (error == 0) error = pthread_create(&server.thread, NULL, accept_connections, NULL);
     server.runs = error == 0;
     if (server.runs) return;
-    log_warning("admin", "the admin port is closed: its thread did not start: %s", strerror(error));
+    log_warning("admin", "the admin port is closed: its thread did not start: %s{error}",
+                strerror(error));
     close_listeners();
 }
 

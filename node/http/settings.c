@@ -36,10 +36,22 @@ static const struct directive rows[] = {
     BOOL("admin-metrics-login", http_opts.policy.metrics_login, "yes", LIVE),
     TEXT("admin-hosts", http_opts.policy.hosts, "", LIVE, .several = true),
     TEXT("admin-cors-origins", http_opts.policy.origins, "", LIVE, .several = true, .check = check_origins),
-    U32("admin-rate-limit", http_opts.policy.rate_limit, "1000", 0, INT32_MAX, LIVE),
+    U32("admin-rate-limit", http_opts.policy.rate_limit, "1000", 0, INT32_MAX, LIVE, ALSO("console-rate-limit")),
+    U32("admin-rate-burst", http_opts.policy.rate_burst, "0", 0, INT32_MAX, LIVE, ALSO("console-rate-burst")),
+    BOOL("console-auth-required", http_opts.policy.auth_required, "no", START, .or_none = true),
+    TEXT("console-auth-secret", http_opts.secret, "", START, .sensitive = true),
+    TEXT("console-cors-origin", http_opts.policy.console_origins, "", LIVE, .repeats = true, .check = check_origins),
     U32("admin-session-seconds", http_opts.policy.session_s, "28800", 1, INT32_MAX, LIVE),
     BOOL("metrics-redis-names", http_opts.policy.redis_names, "yes", LIVE),
 };
 // clang-format on
 
-CONFIG_SUBJECT(http);
+static void settle(struct buf *why)
+{
+    (void)why;
+    if (http_opts.policy.auth_required && http_opts.secret[0] == 0)
+        config__warn("console-auth-required has no console-auth-secret: only users with a "
+                     "password can log in to the console");
+}
+
+CONFIG_SUBJECT(http, .settle = settle);

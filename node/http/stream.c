@@ -69,7 +69,7 @@ bool http__receive(struct http_stream *s, int64_t deadline_ms)
     if (s->tls == NULL) return keep(&s->in, bytes_view(wire, (size_t)n));
     const char *why = "";
     enum rc rc = tls_receive(s->tls, bytes_view(wire, (size_t)n), keep, &s->in, &why);
-    if (rc == RC_INVALID) log_verbose("admin", "TLS with %s: %s", s->peer, why);
+    if (rc == RC_INVALID) log_verbose("admin", "TLS with %s{peer}: %s{reason}", s->peer, why);
     return write_encrypted(s, BYTES_LIT("")) && rc == RC_OK;
 }
 

@@ -31,6 +31,8 @@ static enum http_admission log_in(struct conn *c, const struct handover *h)
         c->session.authenticated = true;
         return HTTP_ADMITTED;
     }
+    if (h->who.kind == HTTP_SECRET)
+        return acl_become(&c->session, BYTES_LIT("default")) ? HTTP_ADMITTED : HTTP_DENIED;
     bool known = h->who.kind == HTTP_ANONYMOUS
                      ? c->session.authenticated
                      : acl_log_in_by_hash(c, bytes_of(h->who.user), h->who.password_hash);
@@ -112,7 +114,8 @@ enum http_admission http__connect(struct exchange *x)
     struct handover *h = mem_alloc(MEM_CONN, sizeof *h);
     *h = (struct handover){.fd = ends[0],
                            .who = x->who,
-                           .needs_password = x->policy.protected_mode && !x->stream->loopback};
+                           .needs_password = x->policy.auth_required ||
+                                             (x->policy.protected_mode && !x->stream->loopback)};
     memcpy(h->peer, x->stream->peer, sizeof h->peer);
     memcpy(h->local, x->stream->local, sizeof h->local);
     x->upstream.fd = ends[1];

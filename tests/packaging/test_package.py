@@ -1,5 +1,7 @@
 """make deb, make install-service, make docs and the container image."""
+import json
 import pathlib
+import shlex
 import shutil
 import subprocess
 
@@ -51,10 +53,12 @@ def test_the_image_is_built_and_serves(tmp_path):
     said(*buildah, "add", base, tmp_path / "base.tar", "/")
     said(*buildah, "commit", "--rm", base, "localhost/base")
     said(*buildah, "build", "--isolation=chroot", "--format=docker", "--pull-never", "--build-arg=BASE=localhost/base",
-         "--file=deploy/Containerfile", "--tag=localhost/moon", ".")
+         "--tag=localhost/moon", ".")
     container = said(*buildah, "from", "--pull-never", "localhost/moon").split()[-1]
-    script = "moon & moonctl health --wait 60s && moonctl shell SET kept yes && id -u && kill $! && wait $!"
-    output = said("unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh",
-                  *buildah, "run", "--isolation=chroot", container, "sh", "-ec", script)
-    assert "healthy" in output and "10001" in output and "ready to exit" in output
+    entry = shlex.join(json.loads(said(*buildah, "inspect", "--type=image", "localhost/moon"))["Docker"]["config"]["Entrypoint"])
+    for words in ("", "--bind 0.0.0.0", "moon --bind 0.0.0.0 --appendonly yes"):  # what follows the image in `docker run`
+        script = f"{entry} {words} & {entry} moonctl health --wait 60s && moonctl shell SET kept yes && id -u && kill $! && wait $!"
+        output = said("unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh",
+                      *buildah, "run", "--isolation=chroot", container, "sh", "-ec", script)
+        assert "healthy" in output and "10001" in output and "ready to exit" in output
     shutil.rmtree(tmp_path / "images")

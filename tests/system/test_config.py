@@ -150,7 +150,7 @@ def other_value(client, name, now):
                "cluster-announce-hostname": "host.example", "shutdown-on-sigint": "nosave now",
                "shutdown-on-sigterm": "force", "list-max-listpack-size": "-3", "list-max-ziplist-size": "-3",
                "notify-keyspace-events": "AKE", "key-load-delay": "3", "log-format": "json",
-               "admin-cors-origins": "https://a.example https://b.example",
+               "admin-cors-origins": "https://a.example https://b.example", "console-cors-origin": "https://c.example",
                "maxmemory": "123456789", "bind": "127.0.0.1 ::1"}
     if name in special:
         return special[name]
