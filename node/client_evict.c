@@ -76,7 +76,8 @@ static void close_largest(struct worker *w)
 {
     struct conn *c = state_of(w)->largest_conn;
     log_notice("net",
-               "closing client id=%llu addr=%s, which uses the most memory (%llu bytes): all "
+               "closing client id=%llu{client_id} addr=%s{peer}, which uses the most memory "
+               "(%llu{bytes} bytes): all "
                "clients together exceed maxmemory-clients",
                (unsigned long long)c->id, c->peer, (unsigned long long)state_of(w)->largest);
     conn_close_now(c);

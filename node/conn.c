@@ -143,7 +143,7 @@ struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
     }
     enum rc rc = w->shard.io->ops->stream_open(w->shard.io, &c->stream, fd);
     if (rc != RC_OK) {
-        log_warning("net", "cannot receive on an accepted connection: %s", rc_text(rc));
+        log_warning("net", "cannot receive on an accepted connection: %s{error}", rc_text(rc));
         (void)close(fd);
         mem_free(MEM_CONN, c, sizeof *c);
         atomic_fetch_sub_explicit(&node.clients, 1, memory_order_relaxed);
@@ -344,8 +344,8 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
         copy_chunk(c);
         if (c->in.len - c->in_done + len > config.client_query_buffer_limit) {
             log_warning("net",
-                        "closing client id=%llu addr=%s: query buffer over "
-                        "client-query-buffer-limit (%llu)",
+                        "closing client id=%llu{client_id} addr=%s{peer}: query buffer over "
+                        "client-query-buffer-limit (%llu{limit_bytes})",
                         (unsigned long long)c->id, c->peer,
                         (unsigned long long)config.client_query_buffer_limit);
             conn_close_now(c);
@@ -887,7 +887,8 @@ void conn_flush(struct conn *c)
     if (c->flags & CONN_CLOSING) return;
     if (unlikely(over_output_limit(c))) {
         log_warning("net",
-                    "closing client id=%llu addr=%s: output buffer of %zu bytes over "
+                    "closing client id=%llu{client_id} addr=%s{peer}: output buffer of %zu{bytes} "
+                    "bytes over "
                     "client-output-buffer-limit",
                     (unsigned long long)c->id, c->peer, conn_output_bytes(c));
         conn_close_now(c);
@@ -1078,7 +1079,7 @@ void conn__cron(struct conn *c, int64_t now_ms)
 {
     int64_t idle_ms = now_ms - c->active_ms;
     if (config.timeout_s != 0 && idle_ms > (int64_t)config.timeout_s * 1000 && !waits_for_node(c)) {
-        log_verbose("net", "closing idle client id=%llu", (unsigned long long)c->id);
+        log_verbose("net", "closing idle client id=%llu{client_id}", (unsigned long long)c->id);
         conn_close_now(c);
         return;
     }
@@ -1088,7 +1089,8 @@ void conn__cron(struct conn *c, int64_t now_ms)
         idle_ms > (int64_t)config.client_write_timeout_ms &&
         conn_output_bytes(c) > OUT_PAUSE_BYTES && conn__memory_is_short(c)) {
         log_warning("net",
-                    "closing client id=%llu addr=%s: its replies made no progress for %lld ms",
+                    "closing client id=%llu{client_id} addr=%s{peer}: its replies made no progress "
+                    "for %lld{ms} ms",
                     (unsigned long long)c->id, c->peer, (long long)idle_ms);
         conn_close_now(c);
         return;

@@ -126,7 +126,8 @@ static bool bind_tcp(const char *address, uint32_t port, uint32_t kind, uint32_t
     if (fd < 0) {
         if (optional) return true;
         log_warning("net",
-                    "cannot listen on %s port %u: %s. Is another server using it? Choose another "
+                    "cannot listen on %s{address} port %u{port}: %s{error}. Is another server "
+                    "using it? Choose another "
                     "with --port.",
                     address, port, strerror(-fd));
         return false;
@@ -161,8 +162,8 @@ bool listen__bind(void)
         int fd = sock_listen_unix(config.unixsocket, config.unixsocketperm, socket_group(),
                                   (int)config.tcp_backlog);
         if (fd < 0) {
-            log_warning("net", "cannot listen on the Unix socket %s: %s", config.unixsocket,
-                        strerror(-fd));
+            log_warning("net", "cannot listen on the Unix socket %s{path}: %s{error}",
+                        config.unixsocket, strerror(-fd));
             return false;
         }
         doors[doors_count++] = (struct door){.fd = fd, .kind = CONN_UNIX};
@@ -179,7 +180,7 @@ bool listen__open(struct worker *w)
         enum rc rc = w->shard.io->ops->listen(w->shard.io, &doors[i].listener, doors[i].fd);
         doors[i].accepts = rc == RC_OK;
         if (rc == RC_OK) continue;
-        log_warning("net", "cannot accept connections: %s", rc_text(rc));
+        log_warning("net", "cannot accept connections: %s{error}", rc_text(rc));
         return false;
     }
     return true;

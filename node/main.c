@@ -72,18 +72,21 @@ static void pin(pthread_t thread, uint32_t index, const cpu_set_t *cpus)
     for (size_t cpu = 0; cpu < CPU_SETSIZE && node.shards <= (uint32_t)CPU_COUNT(cpus); cpu++)
         if (CPU_ISSET(cpu, cpus) && seen++ % node.shards != index) CPU_CLR(cpu, &own);
     int err = pthread_setaffinity_np(thread, sizeof own, &own);
-    if (err != 0) log_warning("start", "cannot pin shard %u to its CPU: %s", index, strerror(err));
+    if (err != 0)
+        log_warning("start", "cannot pin shard %u{shard} to its CPU: %s{error}", index,
+                    strerror(err));
 }
 
 static bool enter_dir(void)
 {
     if (mkdir(config.dir, 0755) != 0 && errno != EEXIST) {
-        log_warning("start", "cannot create the data directory %s: %s", config.dir,
+        log_warning("start", "cannot create the data directory %s{dir}: %s{error}", config.dir,
                     strerror(errno));
         return false;
     }
     if (chdir(config.dir) != 0 || getcwd(node.dir, sizeof node.dir) == NULL) {
-        log_warning("start", "cannot enter the data directory %s: %s", config.dir, strerror(errno));
+        log_warning("start", "cannot enter the data directory %s{dir}: %s{error}", config.dir,
+                    strerror(errno));
         return false;
     }
     return true;
@@ -93,10 +96,11 @@ static void raise_file_limit(void)
 {
     uint32_t fits = config_fit_clients(config.maxclients);
     if (fits >= config.maxclients) return;
-    log_warning("start",
-                "maxclients %u needs %u open files, more than the limit: maxclients is now %u "
-                "(ulimit -n)",
-                config.maxclients, config.maxclients + CONFIG_FILES_BESIDE_CLIENTS, fits);
+    log_warning(
+        "start",
+        "maxclients %u{maxclients} needs %u open files, more than the limit: maxclients is now %u "
+        "(ulimit -n)",
+        config.maxclients, config.maxclients + CONFIG_FILES_BESIDE_CLIENTS, fits);
     config.maxclients = fits;
 }
 
@@ -118,7 +122,8 @@ static void write_pid_file(void)
     if (config.pidfile[0] == 0) return;
     FILE *f = fopen(config.pidfile, "w");
     if (f == NULL) {
-        log_warning("start", "cannot write the pid file %s: %s", config.pidfile, strerror(errno));
+        log_warning("start", "cannot write the pid file %s{path}: %s{error}", config.pidfile,
+                    strerror(errno));
         return;
     }
     (void)fprintf(f, "%d\n", (int)getpid());
@@ -135,7 +140,8 @@ static void name_io(void)
     node.io_name = epolls == 0 ? "io_uring" : epolls == node.shards ? "epoll" : "io_uring, epoll";
     const char *why = atomic_load(&node.why_epoll);
     if (why != NULL)
-        log_warning("start", "%u of %u shards use epoll: %s", epolls, node.shards, why);
+        log_warning("start", "%u{count} of %u{shards} shards use epoll: %s{reason}", epolls,
+                    node.shards, why);
 }
 
 /* Starts the worker threads. On failure the reason has been logged, all threads have ended, and
@@ -157,7 +163,7 @@ static bool start_shards(cpu_set_t *cpus)
         starts[i] = (struct worker_start){
             .worker = node.workers[i], .made = &made, .checked = &checked, .go = &go};
         if (pthread_create(&node.workers[i]->thread, NULL, worker_main, &starts[i]) != 0) {
-            log_warning("start", "cannot create thread %u of %u", i, node.shards);
+            log_warning("start", "cannot create thread %u of %u{shards}", i, node.shards);
             exit(1); /* The started threads would wait at the barrier forever. */
         }
         if (pinned) pin(node.workers[i]->thread, i, cpus);
@@ -216,7 +222,7 @@ static void wait_for_stop(const sigset_t *signals)
             continue;
         }
         if (!atomic_exchange(&node.stopping, true))
-            log_notice("stop", "%s received: closing", name);
+            log_notice("stop", "%s{name} received: closing", name);
         return;
     }
 }
@@ -237,14 +243,14 @@ static sigset_t block_signals(void)
 static void log_ready(void)
 {
     config_lock(); /* Clients may already be running CONFIG SET. */
-    log_notice("start", "%u shard%s, %s, %s; data in %s", node.shards, node.shards == 1 ? "" : "s",
-               node.io_name,
+    log_notice("start", "%u{shards} shard%s, %s{io}, %s{durability}; data in %s{dir}", node.shards,
+               node.shards == 1 ? "" : "s", node.io_name,
                !config.appendonly                       ? "appendonly no"
                : config.appendfsync == JOURNAL_ALWAYS   ? "appendfsync always"
                : config.appendfsync == JOURNAL_EVERYSEC ? "appendfsync everysec"
                                                         : "appendfsync no",
                node.dir);
-    log_notice("start", "Ready to accept connections on port %u", config.port);
+    log_notice("start", "Ready to accept connections on port %u{port}", config.port);
     config_unlock();
     notify_service("READY=1\nSTATUS=Ready to accept connections");
 }
@@ -348,7 +354,8 @@ int main(int argc, char **argv)
     struct io_opts file_io = {.kind = IO_EPOLL, .entries = 8, .buffers = 8, .buffer_bytes = 4096};
     enum rc rc = io_open(&file_io, &io, &unused);
     if (rc != RC_OK) {
-        log_warning("start", "cannot set up I/O for reading the data files: %s", rc_text(rc));
+        log_warning("start", "cannot set up I/O for reading the data files: %s{error}",
+                    rc_text(rc));
         return 1;
     }
     FOR_PARTS(p, run_tool)

@@ -231,7 +231,7 @@ static void complain(struct conn *c, const char *why)
         all->silent++;
         return;
     }
-    log_warning("tls", "closing client addr=%s: %s%s", c->peer, why,
+    log_warning("tls", "closing client addr=%s{peer}: %s{reason}%s", c->peer, why,
                 all->silent > 0 ? " (earlier TLS failures were not logged)" : "");
     all->complained_ms = now;
     all->silent = 0;

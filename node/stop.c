@@ -122,12 +122,13 @@ static void give_up_on(struct conn *c, void *ctx)
 static void report(const struct worker *w, const struct unanswered *u)
 {
     if (u->clients == 0) return;
-    log_warning("stop",
-                "shard %u: %u clients did not read their replies: closed with %llu replies unsent, "
-                "and %llu bytes of earlier ones sent but not received. The writes among them have "
-                "run and are not undone",
-                w->index, u->clients, (unsigned long long)u->replies,
-                (unsigned long long)u->kernel_bytes);
+    log_warning(
+        "stop",
+        "shard %u{shard}: %u{clients} clients did not read their replies: closed with "
+        "%llu{replies} replies unsent, "
+        "and %llu{bytes} bytes of earlier ones sent but not received. The writes among them have "
+        "run and are not undone",
+        w->index, u->clients, (unsigned long long)u->replies, (unsigned long long)u->kernel_bytes);
 }
 
 /* ---- step 1: stop input */
@@ -199,7 +200,8 @@ static void finish_answers(struct worker *w)
         if (reactor_mono_ms(r) >= until_ms) {
             refuse_writes();
             log_warning("stop",
-                        "shard %u: requests are still in flight after %u s (shutdown-timeout): "
+                        "shard %u{shard}: requests are still in flight after %u{seconds} s "
+                        "(shutdown-timeout): "
                         "stopping without their replies",
                         w->index, config.shutdown_timeout_s);
             return;
@@ -321,7 +323,7 @@ void node_abandon(const char *why)
     while (atomic_load(&node.stop_logs) + 1 < node.shards &&
            clock_mono_ns(&clock_real) - begin_ns < OTHERS_MS * UINT64_C(1000000))
         (void)nanosleep(&moment, NULL);
-    log_warning("stop", "%s: exiting without waiting for it, so its changes are lost", why);
+    log_warning("stop", "%s{reason}: exiting without waiting for it, so its changes are lost", why);
     if (config.pidfile[0] != 0) (void)unlink(config.pidfile);
     sync(); /* The WALs are only in the page cache, and the machine may be shutting down too. */
     _exit(0);

@@ -333,7 +333,7 @@ static void on_refuse(void *ctx, bool on, enum rc rc)
          * the opposite order, so that an admitted write always has its commit wait. */
         break_log(w, false);
         atomic_fetch_sub_explicit(&node.shared.refusing, 1, memory_order_release);
-        log_notice("journal", "the WAL of shard %u is writable again", w->index);
+        log_notice("journal", "the WAL of shard %u{shard} is writable again", w->index);
         return;
     }
     /* Keep RC_IO: a temporary error must not replace a permanent one. */
@@ -342,7 +342,8 @@ static void on_refuse(void *ctx, bool on, enum rc rc)
     if (first) atomic_fetch_add_explicit(&node.shared.refusing, 1, memory_order_release);
     break_log(w, true);
     log_warning("journal",
-                "the WAL of shard %u cannot be written (%s): all shards refuse writes and still "
+                "the WAL of shard %u{shard} cannot be written (%s{error}): all shards refuse "
+                "writes and still "
                 "serve reads. Check the disk of the data directory",
                 w->index, rc_text(rc));
 }
@@ -438,8 +439,9 @@ static bool start(struct worker *w)
         .kind = config.io, .entries = 1024, .buffers = 256, .buffer_bytes = 16384};
     enum rc rc = io_open(&io_opts, &io, &why_not_uring);
     if (rc != RC_OK) {
-        log_warning("start", "shard %u: no way to do input and output: %s%s%s", w->index,
-                    rc_text(rc), why_not_uring != NULL ? ": " : "",
+        log_warning("start",
+                    "shard %u{shard}: no way to do input and output: %s{error}%s%s{reason}",
+                    w->index, rc_text(rc), why_not_uring != NULL ? ": " : "",
                     why_not_uring != NULL ? why_not_uring : "");
         return false;
     }
@@ -496,7 +498,8 @@ bool worker__open_log(struct worker *w)
     enum rc rc =
         journal_open(node.journal_set, w->index, w->shard.io, w->shard.reactor.timers, &events, &j);
     if (rc != RC_OK) {
-        log_warning("journal", "cannot open the WAL of shard %u: %s", w->index, rc_text(rc));
+        log_warning("journal", "cannot open the WAL of shard %u{shard}: %s{error}", w->index,
+                    rc_text(rc));
         return false;
     }
     take_log(w, j);

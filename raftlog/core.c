@@ -222,7 +222,7 @@ void rl__stop(struct rl *rl, const char *why)
     if (rl->failed) return;
     rl->failed = true;
     (void)snprintf(rl->failure, sizeof rl->failure, "%s", why);
-    log_warning("raftlog", "this member stops: %s", rl->failure);
+    log_warning("raftlog", "this member stops: %s{error}", rl->failure);
     if (rl->raft.state != RAFT_UNAVAILABLE && rl->change_call != NULL) {
         call_end(rl, rl->change_call, RL_UNKNOWN);
         rl->change_call = NULL;

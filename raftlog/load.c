@@ -167,7 +167,8 @@ static enum rc metas_read(struct store *s, const struct names *names, bool *pris
     }
     for (int i = 0; i < 2; i++)
         if (why[i] != NULL)
-            log_warning("raftlog", "%s: offset %llu: %s: rewritten from the other copy",
+            log_warning("raftlog",
+                        "%s{path}: offset %llu{offset}: %s{reason}: rewritten from the other copy",
                         s->path[TARGET_META0 + i], (unsigned long long)at[i], why[i]);
     int best = why[0] != NULL || (why[1] == NULL && meta[1].sequence > meta[0].sequence) ? 1 : 0;
     s->meta = meta[best];
@@ -222,7 +223,8 @@ static enum rc snapshots_read(struct store *s, const struct names *names, struct
         load->has_snapshot = why == NULL;
         if (why != NULL && is_foreign(why)) rc = refuse(s, RC_INVALID, path, 0, why);
         if (why == NULL || rc != RC_OK) continue;
-        log_warning("raftlog", "%s: offset %llu: %s", path, (unsigned long long)at, why);
+        log_warning("raftlog", "%s{path}: offset %llu{offset}: %s{reason}", path,
+                    (unsigned long long)at, why);
         /* Kept as the reason, should nothing older do. */
         (void)snprintf(s->why, sizeof s->why, "%s: offset %llu: %s", path, (unsigned long long)at,
                        why);
@@ -270,7 +272,8 @@ static enum rc zero_tail(struct store *s, const char *path, struct bytes file, u
     while (to > from && file.data[to - 1] == 0)
         to--;
     if (to == from) return RC_OK;
-    log_warning("raftlog", "%s: offset %llu: a torn tail of %llu bytes is cut off", path,
+    log_warning("raftlog",
+                "%s{path}: offset %llu{offset}: a torn tail of %llu{bytes} bytes is cut off", path,
                 (unsigned long long)from, (unsigned long long)(to - from));
     static const uint8_t zeros[4096];
     int fd = s->io->ops->file_open(s->io, path, O_RDWR, 0);
@@ -380,7 +383,8 @@ static bool log_agrees(const struct store_load *load)
 /* A snapshot was installed and power was lost before the log was replaced. */
 static enum rc finish_install(struct store *s, struct store_load *load)
 {
-    log_warning("raftlog", "%s: the log ends before the snapshot %llu: begun anew behind it",
+    log_warning("raftlog",
+                "%s{dir}: the log ends before the snapshot %llu{index}: begun anew behind it",
                 s->dir, (unsigned long long)load->snapshot.index);
     load->count = 0;
     load->base_index = s->last_index = load->snapshot.index;
@@ -407,7 +411,7 @@ static enum rc join(struct store *s, const struct names *names, struct store_loa
     /* Without the damaged one, which would be taken for the newest for ever. */
     char path[STORE_PATH_MAX];
     store__snapshot_path(s, names->snap[0].index, names->snap[0].term, path);
-    log_warning("raftlog", "%s: removed: an older one and the log hold all of it", path);
+    log_warning("raftlog", "%s{path}: removed: an older one and the log hold all of it", path);
     int err = s->io->ops->file_unlink(s->io, path);
     if (err < 0) return refuse_io(s, path, "unlink", err);
     s->snapshot_index[0] = load->snapshot.index;

@@ -61,7 +61,8 @@ void bus__refused(struct bus *b, enum bus_refusal refusal, const char *who, cons
     if (q->lines == 0) q->since_ms = b->now_ms;
     if (q->lines < BUS_LOG_BURST) {
         q->lines++;
-        log_warning("bus", "link with %s refused (%s): %s", who, bus_refusal_name(refusal), why);
+        log_warning("bus", "link with %s{peer} refused (%s{refusal}): %s{reason}", who,
+                    bus_refusal_name(refusal), why);
     } else {
         q->silenced++;
     }
@@ -73,8 +74,9 @@ static void quiet_tick(struct bus *b)
         struct bus_quiet *q = &b->quiet[i];
         if (q->lines == 0 || b->now_ms - q->since_ms < BUS_LOG_EVERY_MS) continue;
         if (q->silenced > 0)
-            log_warning("bus", "%u more links refused in the last %u s (%s)", q->silenced,
-                        BUS_LOG_EVERY_MS / 1000, bus_refusal_name((enum bus_refusal)i));
+            log_warning(
+                "bus", "%u{count} more links refused in the last %u{seconds} s (%s{refusal})",
+                q->silenced, BUS_LOG_EVERY_MS / 1000, bus_refusal_name((enum bus_refusal)i));
         *q = (struct bus_quiet){0};
     }
 }
@@ -200,7 +202,7 @@ static void tell(struct bus *b, struct bus_peer *p, bool up)
     if (p->told == up || b->closing) return;
     p->told = up;
     if (up) p->node = p->link->talk.node;
-    log_notice("bus", "link with node %s %s %s", topo_id_hex(p->id).text,
+    log_notice("bus", "link with node %s{node} %s %s{address}", topo_id_hex(p->id).text,
                up ? "is up:" : "is down:", p->node.address);
     if (b->opts.events.on_link != NULL) b->opts.events.on_link(b->opts.events.ctx, &p->node, up);
 }
@@ -543,7 +545,7 @@ static void seeds_tick(struct bus *b)
         if (s->dial != NULL) continue;
         if (s->tried && b->now_ms >= s->give_up_at_ms) {
             if (b->opts.events.on_meet == NULL)
-                log_notice("bus", "no node answers at %s: giving up", s->address);
+                log_notice("bus", "no node answers at %s{address}: giving up", s->address);
             *s = b->seeds[--b->seeds_count];
             i--;
         } else if (b->now_ms >= s->retry_at_ms) {

@@ -108,8 +108,10 @@ static void skip_oldest(struct broadcast *b, uint64_t now_ms)
         move_to(k, b->oldest->next);
         if (now_ms < b->log_at_ms) continue;
         b->log_at_ms = now_ms + LOG_EVERY_MS;
-        log_warning("cluster", "node %s misses published messages: its link is over %u MiB behind",
-                    topo_id_hex(k->node).text, BROADCAST_BACKLOG_BYTES >> 20);
+        log_warning(
+            "cluster",
+            "node %s{node} misses published messages: its link is over %u{limit_mib} MiB behind",
+            topo_id_hex(k->node).text, BROADCAST_BACKLOG_BYTES >> 20);
     }
 }
 

@@ -50,7 +50,7 @@ void ctl__show_map(struct ctl *c)
  * topology differ from the others for ever. */
 static uint32_t cannot_apply(struct ctl *c, uint64_t index, enum rc rc)
 {
-    log_warning("cluster", "entry %llu of the Raft log cannot be applied: %s",
+    log_warning("cluster", "entry %llu{index} of the Raft log cannot be applied: %s{error}",
                 (unsigned long long)index, rc_text(rc));
     c->stop = rc == RC_NOMEM ? "no memory for an entry of the Raft log"
                              : "the Raft log holds entries of a newer version: upgrade this node";
@@ -353,7 +353,7 @@ static void update_done(struct ctl_call *call, const struct ctl_result *result)
     c->updating = false;
     if (result->outcome == CTL_APPLIED || c->ending) return;
     c->update_at_ms = c->now_ms + UPDATE_REST_MS;
-    log_warning("cluster", "this node could not register its start or its addresses: %s",
+    log_warning("cluster", "this node could not register its start or its addresses: %s{reason}",
                 result->text);
 }
 

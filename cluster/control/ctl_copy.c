@@ -35,7 +35,7 @@ enum rc ctl__restore(struct bytes snapshot, struct topology **out)
     buf_init(&why, MEM_CLUSTER);
     enum rc rc = topology_restore(snapshot, out, &why);
     if (rc != RC_OK)
-        log_warning("cluster", "a snapshot of the topology: %.*s", (int)why.len,
+        log_warning("cluster", "a snapshot of the topology: %.*s{reason}", (int)why.len,
                     (const char *)why.data);
     buf_free(&why);
     return rc;
@@ -106,7 +106,8 @@ void ctl__save_copy(struct ctl *c)
     if (!c->is_member || c->log == NULL || c->file.busy || ctl_is_forgotten(c)) return;
     if (c->file.error < 0) {
         log_warning("cluster",
-                    "%s cannot be saved: %s. The node goes on; after a restart it would know an "
+                    "%s{path} cannot be saved: %s{error}. The node goes on; after a restart it "
+                    "would know an "
                     "older topology",
                     c->file.path, strerror(-c->file.error));
         c->file.error = 0;

@@ -83,10 +83,10 @@ static uint64_t new_incarnation(const struct ctl *c)
     if (node != NULL && node->info.incarnation >= next) next = node->info.incarnation + 1;
     int err = member_claim_incarnation(c->opts.io, c->opts.dir, &next);
     if (err < 0)
-        log_warning(
-            "cluster",
-            "%s/incarnation cannot be saved: %s. Do not set the clock back before the next start",
-            c->opts.dir, strerror(-err));
+        log_warning("cluster",
+                    "%s{dir}/incarnation cannot be saved: %s{error}. Do not set the clock back "
+                    "before the next start",
+                    c->opts.dir, strerror(-err));
     return next;
 }
 

@@ -273,7 +273,7 @@ static void begin_tenure(struct group *g)
             count_lost(g, old->peers[i].beat.position);
     }
     if (g->topo->members_count > 1)
-        log_notice("group", "%s is the primary in epoch %" PRIu64,
+        log_notice("group", "%s{primary} is the primary in epoch %" PRIu64 "{epoch}",
                    same_life(g->next.primary, g->in.me) ? "this node"
                                                         : topo_id_hex(g->topo->primary).text,
                    g->topo->epoch);

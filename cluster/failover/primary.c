@@ -148,7 +148,8 @@ static void shrink(struct group *g)
     if (count == 0 || others_may_take_over(g) || !group__propose(g, TOPO_ISR_SHRINK, &entry))
         return;
     for (uint32_t i = 0; i < count; i++)
-        log_warning("group", "replica %s %s: proposing to take it out of the in-sync set",
+        log_warning("group",
+                    "replica %s{replica} %s{reason}: proposing to take it out of the in-sync set",
                     topo_id_hex(out[i].node).text, why[i]);
 }
 
@@ -231,7 +232,7 @@ static void grow(struct group *g)
     if (attempt_advance(g, a) && group__propose(g, TOPO_ISR_GROW, &entry)) {
         assert(is_awaited(&g->orders, a->with.node));
         attempt_bind(g, a);
-        log_notice("group", "replica %s has caught up: proposing it for the in-sync set",
+        log_notice("group", "replica %s{replica} has caught up: proposing it for the in-sync set",
                    topo_id_hex(a->with.node).text);
     }
     if (g->tenure.handover.stage != ATTEMPT_NONE) return;
@@ -273,7 +274,7 @@ static void hand_over(struct group *g)
     if (attempt_advance(g, a) && all_is_committed(g, a->obeyed_ms)) {
         assert(g->orders.service != GROUP_SERVE);
         attempt_bind(g, a);
-        log_notice("group", "handing over to %s, which has all writes",
+        log_notice("group", "handing over to %s{replica}, which has all writes",
                    topo_id_hex(a->with.node).text);
     }
     if (a->stage == ATTEMPT_BOUND) g->beat.successor = a->with.node;

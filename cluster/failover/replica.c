@@ -227,7 +227,8 @@ static void stand(struct group *g, enum topo_cause cause)
         log_warning("group", "no member with all writes in memory is left: proposing to go on "
                              "with the data of this node");
     else if (cause == TOPO_FAILOVER)
-        log_warning("group", "the lease of primary %s has ended: proposing this node in its place",
+        log_warning("group",
+                    "the lease of primary %s{primary} has ended: proposing this node in its place",
                     topo_id_hex(g->topo->primary).text);
 }
 

@@ -129,7 +129,8 @@ static void form(struct loop *l, uint32_t count)
     }
     qsort(seats, seated, sizeof seats[0], by_number);
     if (seated >= count && !deal_next(l, seats, count) && mark(l, OVER))
-        log_notice("cluster", "slots and replicas were assigned to the first %u nodes", count);
+        log_notice("cluster", "slots and replicas were assigned to the first %u{count} nodes",
+                   count);
     mem_free(MEM_CLUSTER, seats, bytes);
 }
 

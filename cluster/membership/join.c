@@ -86,9 +86,10 @@ static void change_cluster(struct loop *l)
     enum rc rc = ctl_join(l->ctl, buf_bytes(&l->joining.snapshot), why, sizeof why);
     loop__after_change(l);
     if (rc == RC_OK)
-        log_notice("cluster", "joined the cluster of node %s", host.text);
+        log_notice("cluster", "joined the cluster of node %s{node}", host.text);
     else
-        log_warning("cluster", "cannot join the cluster of node %s: %s", host.text, why);
+        log_warning("cluster", "cannot join the cluster of node %s{node}: %s{reason}", host.text,
+                    why);
     end_joining(l, rc == RC_OK ? NULL : why);
 }
 

@@ -136,7 +136,7 @@ static void start_afresh(struct loop *l, struct removal *r)
     enum rc rc = ctl_leave(l->ctl, id, r->error, sizeof r->error);
     loop__after_change(l);
     if (rc == RC_OK)
-        log_notice("cluster", "reset: this node is alone now, as %s", topo_id_hex(id).text);
+        log_notice("cluster", "reset: this node is alone now, as %s{node}", topo_id_hex(id).text);
     if (rc != RC_OK && r->error[0] == '\0') fail(r, rc_text(rc));
 }
 

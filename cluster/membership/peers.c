@@ -86,7 +86,8 @@ void peers__take_fixed(struct loop *l, const struct rl_members *members)
             continue;
         struct peer *p = peers__note(l, node);
         enum rc rc = p != NULL ? bus_peer_add(l->bus, node, at + 1) : RC_NOMEM;
-        if (rc != RC_OK) log_warning("cluster", "no link to %s: %s", m->address, rc_text(rc));
+        if (rc != RC_OK)
+            log_warning("cluster", "no link to %s{address}: %s{error}", m->address, rc_text(rc));
         if (p == NULL) continue;
         p->listed = true;
         p->raft_id = m->id;

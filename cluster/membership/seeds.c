@@ -116,10 +116,10 @@ static void log_progress(struct loop *l)
     if (l->seeds.log_at_ms == 0) l->seeds.log_at_ms = l->now_ms + FIRST_LOG_MS;
     if (s == NULL || l->now_ms < l->seeds.log_at_ms) return;
     l->seeds.log_at_ms = l->now_ms + LOG_EVERY_MS;
-    log_notice(
-        "cluster",
-        "cluster-join: no seed is in a cluster so far; waiting for the one with the bus address %s",
-        s->address.text);
+    log_notice("cluster",
+               "cluster-join: no seed is in a cluster so far; waiting for the one with the bus "
+               "address %s{address}",
+               s->address.text);
 }
 
 void membership_try_seeds(struct loop *l, const struct bus_address *seeds, uint32_t count,

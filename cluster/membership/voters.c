@@ -150,7 +150,8 @@ static void take_step(struct loop *l, struct voter_step step)
                                                : rl_change(raft, &l->voter_change, &change);
     l->voter_changing = rc == RC_OK;
     if (rc == RC_OK)
-        log_notice("cluster", "node %s %s the Raft log", node.text, actions[step.action].words);
+        log_notice("cluster", "node %s{node} %s the Raft log", node.text,
+                   actions[step.action].words);
 }
 
 /* Transfers the leadership to a healthy voter. A leader whose disk hangs keeps sending

@@ -258,7 +258,7 @@ bool acl_start(void)
         acl__complete(&lines);
         acl__replace(&lines);
     } else {
-        log_warning("start", "users: %.*s", (int)why.len, (const char *)why.data);
+        log_warning("start", "users: %.*s{reason}", (int)why.len, (const char *)why.data);
     }
     buf_free(&why);
     return ok;

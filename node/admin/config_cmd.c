@@ -152,8 +152,8 @@ bool config_check_pairs(struct call *c)
 
 static void warn_without_effect(const struct directive *d)
 {
-    log_warning("config", "CONFIG SET: '%s' is accepted but has no effect here%s%s", d->name,
-                d->why != NULL ? ": " : "", d->why != NULL ? d->why : "");
+    log_warning("config", "CONFIG SET: '%s{name}' is accepted but has no effect here%s%s{reason}",
+                d->name, d->why != NULL ? ": " : "", d->why != NULL ? d->why : "");
 }
 
 static void apply_pair(const struct directive *d, struct bytes value)

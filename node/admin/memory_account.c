@@ -109,7 +109,8 @@ static void look_at_limits(int64_t now_ms)
     memory_budget.ceiling = applies ? ceiling + 1 : 0;
     if (applies && live > ceiling && !told)
         log_warning("memory",
-                    "writes are refused: the process is near its limit of %llu MiB. Delete keys, "
+                    "writes are refused: the process is near its limit of %llu{limit_mib} MiB. "
+                    "Delete keys, "
                     "raise the limit, or set maxmemory below it with a policy that evicts",
                     (unsigned long long)limit >> 20);
     told = applies && live > ceiling / 8 * 7 && (told || live > ceiling);

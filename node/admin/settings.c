@@ -2,6 +2,7 @@
  * at startup and by CONFIG SET. */
 #include "node/admin/latency.h"
 #include "node/admin/slowlog.h"
+#include "node/admin/spans.h"
 #include "node/config/rows.h"
 #include "shard/base/num.h"
 
@@ -64,6 +65,11 @@ static const struct directive rows[] = {
     {.name = "latency-monitor-threshold", .type = CONFIG_I64, LIVE, .preset = "0", .target = &latency_opts.threshold_ms, .max = INT64_MAX, .applied = slowlog_apply},
     BOOL("latency-tracking", latency_opts.tracking, "yes", LIVE),
     {.name = "latency-tracking-info-percentiles", .type = CONFIG_LIST, LIVE, .preset = "50 99 99.9", .parse = parse_percentiles, .print = print_percentiles},
+    TEXT("otel-endpoint", spans_opts.endpoint, "", START, .check = spans_check_endpoint),
+    TEXT("otel-headers", spans_opts.headers, "", START, .check = spans_check_headers, .sensitive = true),
+    TEXT("otel-ca-cert-file", spans_opts.ca_file, "", START),
+    TEXT("otel-service-name", spans_opts.service, "moon", START),
+    BOOL("otel-span-keys", spans_opts.with_keys, "no", LIVE),
 };
 // clang-format on
 

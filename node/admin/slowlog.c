@@ -11,6 +11,7 @@
 
 #include "node/admin/hotkeys.h"
 #include "node/admin/latency.h"
+#include "node/admin/spans.h"
 #include "node/commands.h"
 #include "node/text.h"
 
@@ -92,10 +93,40 @@ struct slow_note {
     struct for_conn of;
     enum slowlog_kind kind;
     int64_t at_s;
-    uint64_t amount; /* Microseconds or bytes, depending on `kind`. */
+    struct span *span; /* NULL unless the entry is exported. */
+    uint64_t amount;   /* Microseconds or bytes, depending on `kind`. */
     size_t len;
     uint8_t args[];
 };
+
+static struct span *span_new(const struct worker *w, const struct request *rq, uint64_t duration_us)
+{
+    struct span *s = mem_alloc(MEM_NODE, sizeof *s);
+    *s = (struct span){.command = commands_full_name(rq->spec),
+                       .end_us = clock_wall_us(&clock_real),
+                       .duration_us = duration_us,
+                       .db = rq->key.db,
+                       .shard = w->index,
+                       .argc = rq->argc};
+    uint32_t at = (uint32_t)rq->spec->keys.first;
+    if (spans_opts.with_keys && at > 0 && at < rq->argc && rq->argv[at].len > 0) {
+        s->key_len =
+            (uint32_t)(rq->argv[at].len < sizeof s->key ? rq->argv[at].len : sizeof s->key);
+        memcpy(s->key, rq->argv[at].data, s->key_len);
+    }
+    return s;
+}
+
+/* Adds what only the connection's worker knows, queues the span and frees it. */
+static void export_span(struct span *s, uint64_t id, const struct conn *c)
+{
+    s->slowlog_id = id;
+    if (c != NULL) (void)snprintf(s->client, sizeof s->client, "%s", c->peer);
+    if (c != NULL && c->session.name != NULL)
+        (void)snprintf(s->client_name, sizeof s->client_name, "%s", c->session.name);
+    spans_add(s);
+    mem_free(MEM_NODE, s, sizeof *s);
+}
 
 static struct slow_note *note_new(const struct request *rq, enum slowlog_kind kind, uint64_t amount)
 {
@@ -134,10 +165,12 @@ static void keep_note(struct worker *w, const struct conn *c, struct slow_note *
     struct entries *log = &log_of(w)->of[n->kind];
     uint32_t count_max = slowlog_opts.max_len[n->kind];
     trim(log, count_max > 0 ? count_max - 1 : 0);
+    uint64_t id = atomic_fetch_add_explicit(&next_id[n->kind], count_max > 0 || n->span != NULL,
+                                            memory_order_relaxed);
+    if (n->span != NULL) export_span(n->span, id, c);
     if (count_max > 0) {
         struct buf wire;
         buf_init(&wire, MEM_NODE);
-        uint64_t id = atomic_fetch_add_explicit(&next_id[n->kind], 1, memory_order_relaxed);
         write_entry(&wire, id, c, n);
         struct entry *e = mem_alloc(MEM_NODE, sizeof *e + wire.len);
         *e = (struct entry){.older = log->newest, .id = id, .len = wire.len};
@@ -176,6 +209,7 @@ static void keep(struct worker *w, const struct request *rq, enum slowlog_kind k
 {
     struct slow_note *n = note_new(rq, kind, amount);
     n->of = w->running_for;
+    if (kind == SLOWLOG_SLOW && spans_opts.endpoint[0] != 0) n->span = span_new(w, rq, amount);
     if (w->running != NULL || n->of.id == 0)
         keep_note(w, w->running, n);
     else if (n->of.home == w->index)
@@ -246,6 +280,8 @@ static void close_part(struct worker *w)
 }
 
 const struct worker_part slowlog_part = {.state_bytes = sizeof(struct slowlog),
+                                         .start = spans_start,
+                                         .stop = spans_stop,
                                          .open = open_part,
                                          .pass_begin = take_notes,
                                          .close = close_part};

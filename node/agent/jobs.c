@@ -124,11 +124,11 @@ static void record(struct loop *l, const struct agent_step *step, uint64_t numbe
         wire_encode(&agent_job_wire, &job, &value) == RC_OK &&
         agent_put(l, &agent.call, agent_job_name(number).text, buf_bytes(&value), &why);
     if (failures == 0)
-        log_notice("agent", "job %" PRIu64 ": %.*s", number, (int)text.len,
+        log_notice("agent", "job %" PRIu64 "{job}: %.*s{text}", number, (int)text.len,
                    (const char *)text.data);
     else
-        log_warning("agent", "job %" PRIu64 " is tried again: %.*s", number, (int)error.len,
-                    (const char *)error.data);
+        log_warning("agent", "job %" PRIu64 "{job} is tried again: %.*s{error}", number,
+                    (int)error.len, (const char *)error.data);
     buf_free(&text);
     buf_free(&value);
 }
@@ -245,7 +245,7 @@ static void left(struct membership_call *call, const char *error)
 {
     (void)call;
     agent.leaving = false;
-    if (error != NULL) log_warning("agent", "this node cannot leave the cluster: %s", error);
+    if (error != NULL) log_warning("agent", "this node cannot leave the cluster: %s{error}", error);
 }
 
 /* Does a job that names this node. The job may be old, so its preconditions are checked again;

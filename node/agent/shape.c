@@ -131,7 +131,8 @@ static void proposed(struct ctl_call *done, const struct ctl_result *result)
     (void)done;
     proposing = false;
     applied = result->outcome == CTL_APPLIED;
-    if (applied) log_notice("agent", "the cluster has the shape of cluster-shape now: %s", setting);
+    if (applied)
+        log_notice("agent", "the cluster has the shape of cluster-shape now: %s{setting}", setting);
 }
 
 /* Returns true once the node has joined its cluster. A node that has yet to join must not apply
@@ -155,7 +156,7 @@ static void tick(struct loop *l)
     if (applied) return;
     const char *why = agent_change_shape(&configured, l, &shape);
     applied = why != NULL;
-    if (why != NULL) log_warning("agent", "cluster-shape is not applied: %s", why);
+    if (why != NULL) log_warning("agent", "cluster-shape is not applied: %s{reason}", why);
     call.done = proposed;
     proposing = why == NULL && agent_put_shape(l, &call, &shape, &why);
 }

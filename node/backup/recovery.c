@@ -115,7 +115,8 @@ int recovery_run(struct io *io)
     struct buf why = {.tag = MEM_NODE};
     if (target[0] == 0) return -1;
     if (was_reached(target)) {
-        log_warning("recovery", "%s %s was reached by an earlier start, and is ignored now",
+        log_warning("recovery",
+                    "%s{setting} %s{target} was reached by an earlier start, and is ignored now",
                     setting, target);
         return -1;
     }
@@ -128,12 +129,14 @@ int recovery_run(struct io *io)
     if (lock_fd >= 0) (void)close(lock_fd);
     if (rc == RC_OK)
         log_warning("recovery",
-                    "the data is rolled back to %s %s. The original WAL is kept in %s/%s until you "
+                    "the data is rolled back to %s{setting} %s{target}. The original WAL is kept "
+                    "in %s{dir}/%s{path} until you "
                     "remove it",
                     setting, target, node.dir, copy);
     else
-        log_warning("recovery", "%s %s is refused, and the WAL is unchanged: %.*s", setting, target,
-                    (int)why.len, why.len > 0 ? (const char *)why.data : "");
+        log_warning("recovery",
+                    "%s{setting} %s{target} is refused, and the WAL is unchanged: %.*s{reason}",
+                    setting, target, (int)why.len, why.len > 0 ? (const char *)why.data : "");
     buf_free(&why);
     return rc == RC_OK ? -1 : 1;
 }

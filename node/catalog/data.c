@@ -123,10 +123,10 @@ static void end_round(void)
         forget();
         data.rounds += takes_commands;
         if (data.rounds == ROUNDS_AT_ONCE)
-            log_warning(
-                "catalog",
-                "the definitions of the cluster cannot be applied, so this node is not ready: %s",
-                data.error);
+            log_warning("catalog",
+                        "the definitions of the cluster cannot be applied, so this node is not "
+                        "ready: %s{error}",
+                        data.error);
         data.retry_at_ms = data.rounds >= ROUNDS_AT_ONCE ? catalog__now_ms() + RETRY_MS : 0;
     }
     takes_commands = false;

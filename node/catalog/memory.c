@@ -76,7 +76,7 @@ static void write_file(void)
     }
     int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
     if (fd < 0 || close(fd) != 0 || !config_replace_file(path, buf_bytes(&text)))
-        log_warning("catalog", "cannot write %s: %s", path, strerror(errno));
+        log_warning("catalog", "cannot write %s{path}: %s{error}", path, strerror(errno));
     buf_free(&text);
 }
 
@@ -152,21 +152,22 @@ static void find_edited_users(void)
     EACH_DEF(user, defs_of(at_start, DEF_USER))
     {
         if (was_said(user) || acl_is_built_in(user->words, user->count)) continue;
-        log_notice("acl",
-                   "user '%.*s' has changed in this node's configuration, and changes in the whole "
-                   "cluster",
-                   (int)user->words[0].len, (const char *)user->words[0].data);
+        log_notice(
+            "acl",
+            "user '%.*s{user}' has changed in this node's configuration, and changes in the whole "
+            "cluster",
+            (int)user->words[0].len, (const char *)user->words[0].data);
         defs_add(edited, def_hold(user));
     }
     EACH_DEF(old, defs_of(said, DEF_USER))
     {
         const struct def *user = defs_find(catalog__wanted, old->key);
         if (user != NULL && defs_find(at_start, old->key) == NULL)
-            log_warning(
-                "acl",
-                "user '%.*s' is no longer in this node's configuration, but stays a user of the "
-                "cluster: ACL DELUSER or ACL LOAD removes it",
-                (int)user->words[0].len, (const char *)user->words[0].data);
+            log_warning("acl",
+                        "user '%.*s{user}' is no longer in this node's configuration, but stays a "
+                        "user of the "
+                        "cluster: ACL DELUSER or ACL LOAD removes it",
+                        (int)user->words[0].len, (const char *)user->words[0].data);
     }
 }
 

@@ -70,7 +70,8 @@ static void merge_one(struct plan *p, const struct def *own, bool first)
     if (def_same(own, theirs) || (!first && !is_new)) return;
     if (own->value.len > DEF_BYTES_MAX) {
         log_warning(
-            "catalog", "%s '%.*s' is too large for the Raft log, and stays on this node alone",
+            "catalog",
+            "%s{kind} '%.*s{name}' is too large for the Raft log, and stays on this node alone",
             def_kind_name(def_kind(own)), (int)own->words[0].len, (const char *)own->words[0].data);
         return;
     }
@@ -140,7 +141,8 @@ void merge__log_aside(const struct defs *before, const struct defs *now)
     {
         if (d->version <= before->generation || def_word(d, 1).len != 1) continue;
         log_warning("catalog",
-                    "node %.*s had defined %s '%.*s' differently from the cluster, whose version "
+                    "node %.*s{node} had defined %s{kind} '%.*s{name}' differently from the "
+                    "cluster, whose version "
                     "is in force. CLUSTER DEFINITIONS ASIDE shows the other one",
                     (int)def_word(d, 2).len, (const char *)def_word(d, 2).data,
                     def_kind_name((enum def_kind)d->words[1].data[0]), (int)d->words[0].len,

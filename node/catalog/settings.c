@@ -99,7 +99,7 @@ static void set_here(struct bytes name, struct bytes value)
         (config__is_value(d, value) || d->check_live == NULL || d->check_live(value, &error)) &&
         config__set(d, value, true, &error))
         return;
-    log_warning("config", "'%.*s' cannot be set on this node: %s", (int)name.len,
+    log_warning("config", "'%.*s{name}' cannot be set on this node: %s{error}", (int)name.len,
                 (const char *)name.data, error);
 }
 
@@ -172,7 +172,7 @@ bool settings__go_on(struct worker *w)
     {
         if (d->version <= since || memory__overrides(d)) continue;
         if (!paused && !(paused = pause_others(w))) return false;
-        log_notice("config", "the cluster sets %.*s to '%.*s'", (int)d->words[0].len,
+        log_notice("config", "the cluster sets %.*s{name} to '%.*s{value}'", (int)d->words[0].len,
                    (const char *)d->words[0].data, (int)def_word(d, 1).len,
                    (const char *)def_word(d, 1).data);
         set_here(d->words[0], def_word(d, 1));

@@ -229,7 +229,7 @@ static void put_in_force(const struct def *user)
 {
     struct buf why = {.tag = MEM_CLUSTER};
     if (!acl_put_user(user->words, user->count, &why))
-        log_warning("acl", "user '%.*s' of the cluster is off on this node: %.*s",
+        log_warning("acl", "user '%.*s{user}' of the cluster is off on this node: %.*s{reason}",
                     (int)user->words[0].len, (const char *)user->words[0].data, (int)why.len,
                     (const char *)why.data);
     buf_free(&why);

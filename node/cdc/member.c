@@ -335,7 +335,7 @@ static void break_oldest(void)
     uint64_t oldest = cdc_group_oldest();
     EACH_GROUP_SLOT (s) {
         if (s->broken || s->acked != oldest) continue;
-        log_warning("cdc", "slot %s is broken: it lags by more than cdc-max-lag", s->name);
+        log_warning("cdc", "slot %s{name} is broken: it lags by more than cdc-max-lag", s->name);
         s->broken = true;
         (void)ticker_note_change(true);
     }

@@ -105,7 +105,7 @@ bool cdc_slots_upkeep(const struct cdc_log *log)
         if (s->broken) continue;
         bool known = cdc_lag(log, &s->cursor, &s->lag_bytes);
         if (known && !lags_too_far(s)) continue;
-        log_warning("cdc", "slot %s is broken: %s", s->name + is_hidden(s->name),
+        log_warning("cdc", "slot %s{name} is broken: %s{reason}", s->name + is_hidden(s->name),
                     known ? "it lags by more than cdc-max-lag"
                           : "the WAL no longer has its position");
         s->broken = unsaved = true;

@@ -112,7 +112,7 @@ void cluster_bus_cron(void)
     tls_files_changed = false;
     struct tls_context *made = read_tls(why, sizeof why);
     if (made == NULL) {
-        log_warning("bus", "certificates are not changed: %s", why);
+        log_warning("bus", "certificates are not changed: %s{reason}", why);
         return;
     }
     struct tls_post *p = mem_zalloc(MEM_CLUSTER, sizeof *p);

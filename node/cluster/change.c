@@ -80,7 +80,8 @@ static void mode_done(struct ctl_call *call, const struct ctl_result *result)
         finish(r, result->text);
         return;
     }
-    log_notice("cluster", "group %s takes on mode %s with the first slots that it gets",
+    log_notice("cluster",
+               "group %s{group} takes on mode %s{mode} with the first slots that it gets",
                topo_id_hex(r->raised.group).text, topo_mode_name(r->raised.mode));
     propose_entry(r, call->ctl);
 }

@@ -127,10 +127,11 @@ bool cluster_settings_fit(void)
                     "cluster-preferred-endpoint-type is hostname: set cluster-announce-hostname, "
                     "or clients are told '?' as the address of this node");
     if (!config.cluster_enabled || cluster_opts.port != 0 || port <= 55535) return true;
-    log_warning("start",
-                "port %u is too high for cluster mode: the cluster bus port is 10,000 above it. "
-                "Choose a port up to 55535, or set cluster-port",
-                port);
+    log_warning(
+        "start",
+        "port %u{port} is too high for cluster mode: the cluster bus port is 10,000 above it. "
+        "Choose a port up to 55535, or set cluster-port",
+        port);
     return false;
 }
 
@@ -142,10 +143,11 @@ bool cluster_data_fits(void)
     for (uint32_t i = 0; i < node.shards; i++)
         for (uint32_t db = 1; db < DATABASES_MAX; db++) {
             if (db_count(node.workers[i]->shard.ks, (uint8_t)db) == 0) continue;
-            log_warning("start",
-                        "there are keys in database %u: in cluster mode only database 0 exists. "
-                        "Start without cluster-enabled and move them",
-                        db);
+            log_warning(
+                "start",
+                "there are keys in database %u{db}: in cluster mode only database 0 exists. "
+                "Start without cluster-enabled and move them",
+                db);
             return false;
         }
     return true;

@@ -133,9 +133,10 @@ static void end_round(struct loop *l)
     for (const struct lookup *k = lookups.at; k < lookups.at + lookups.count; k++) {
         if (k->count == 0 && loop_now_ms(l) >= lookups.log_at_ms) {
             lookups.log_at_ms = loop_now_ms(l) + LOG_EVERY_MS;
-            log_notice("cluster",
-                       "the name %s has no address so far: it is looked up again every second",
-                       k->name.host);
+            log_notice(
+                "cluster",
+                "the name %s{host} has no address so far: it is looked up again every second",
+                k->name.host);
         }
         if (topo_id_is_none(k->node)) {
             complete = complete && k->count > 0;

@@ -51,10 +51,10 @@ void cluster__follow_mark(struct io *io)
     if (fd < 0) return;
     (void)io->ops->file_close(io, fd);
     if (config.cluster_enabled) return;
-    log_notice(
-        "start",
-        "cluster mode is on since CLUSTER ENABLE. To end that, remove the other nodes and then %s",
-        mark_path().text);
+    log_notice("start",
+               "cluster mode is on since CLUSTER ENABLE. To end that, remove the other nodes and "
+               "then %s{path}",
+               mark_path().text);
     switch_settings();
 }
 

@@ -93,7 +93,7 @@ void handover__after_step(struct loop *l)
     }
     const char *why = obstacle(l, &s);
     if (why != NULL && s.orders->replicas_count > 0)
-        log_notice("stop", "this primary stops without a handover: %s", why);
+        log_notice("stop", "this primary stops without a handover: %s{reason}", why);
     else if (why == NULL && primary_ms == 0)
         log_notice("stop", "handing over to a replica first; a second signal skips that");
     primary_ms = group_clock_ms();

@@ -139,7 +139,7 @@ static bool open_part(struct worker *w)
         config.cluster_enabled ? open_thread(why, sizeof why) : open_solo(w, why, sizeof why);
     if (rc == RC_OK) return true;
     cluster_bus_free();
-    log_warning("start", "%s: %s",
+    log_warning("start", "%s: %s{error}",
                 config.cluster_enabled ? "cannot begin cluster mode" : "cannot open the Raft log",
                 why[0] != '\0' ? why : rc_text(rc));
     return false;
@@ -250,7 +250,8 @@ static void claimed(struct ctl_call *call, const struct ctl_result *result)
 {
     struct claim *c = container_of(call, struct claim, call);
     c->ok = result->outcome == CTL_APPLIED;
-    if (!c->ok) log_warning("start", "slots that have keys were not taken: %s", result->text);
+    if (!c->ok)
+        log_warning("start", "slots that have keys were not taken: %s{reason}", result->text);
     cluster_answer(&c->answer);
 }
 
@@ -259,7 +260,7 @@ static void claim_begins(struct loop_post *post, struct loop *l)
     struct claim *c = container_of(post, struct claim, post);
     const char *why = NULL;
     if (ctl_propose(loop_ctl(l), &c->call, TOPO_SLOT_ASSIGN, &c->take, &why)) return;
-    log_warning("start", "slots that have keys were not taken: %s", why);
+    log_warning("start", "slots that have keys were not taken: %s{reason}", why);
     cluster_answer(&c->answer);
 }
 
@@ -290,7 +291,8 @@ static bool claim_slots(struct worker *w)
                                         .group = w->map->groups[w->map->nodes[w->map_me].group].id};
     c->ok = c->slots == 0;
     if (!c->ok) {
-        log_notice("start", "%u slots have keys and no owner: this node takes them", c->slots);
+        log_notice("start", "%u{slots} slots have keys and no owner: this node takes them",
+                   c->slots);
         loop_post(control.loop, &c->post);
         while (!c->done)
             reactor_turn(&w->shard.reactor, true);
@@ -326,7 +328,7 @@ bool cluster__move_log_to_thread(struct worker *w, char *why_out, size_t why_byt
     config.cluster_enabled = false; /* Keeps slot maps from being handed out. */
     cluster__drop_map();
     if (open_solo(w, why, sizeof why) != RC_OK)
-        log_warning("cluster", "cannot open the Raft log again: %s", why);
+        log_warning("cluster", "cannot open the Raft log again: %s{reason}", why);
     return false;
 }
 
@@ -347,7 +349,7 @@ static bool may_serve_restored_log(const struct worker *w)
                 "this log was restored from a backup, and the other members of the node's group "
                 "would overwrite it. "
                 "To bring the cluster back, use `moonctl restore`. To start as a new node with "
-                "this data, remove %s/raft. "
+                "this data, remove %s{dir}/raft. "
                 "To let the group's data win, remove %s/" RESTORED_MARK,
                 node.dir, node.dir);
     return false;

@@ -121,11 +121,11 @@ static void take_figures(uint64_t now_ms, uint64_t step_ms, uint64_t waited_ms)
 static void set_verdict(bool *verdict, bool hangs, const char *what)
 {
     if (hangs && !*verdict)
-        log_warning(
-            "watchdog",
-            "%s makes no progress; an in-sync replica will take over if this node is a primary",
-            what);
-    if (!hangs && *verdict) log_notice("watchdog", "%s makes progress again", what);
+        log_warning("watchdog",
+                    "%s{what} makes no progress; an in-sync replica will take over if this node is "
+                    "a primary",
+                    what);
+    if (!hangs && *verdict) log_notice("watchdog", "%s{what} makes progress again", what);
     *verdict = hangs;
 }
 

@@ -69,7 +69,8 @@ static bool may_debug(const struct conn *c)
 static void refuse_browser(struct conn *c)
 {
     log_warning("net",
-                "closing client id=%llu addr=%s: it sent HTTP (POST or Host:), which may be a "
+                "closing client id=%llu{client_id} addr=%s{peer}: it sent HTTP (POST or Host:), "
+                "which may be a "
                 "cross-protocol attack through a browser",
                 (unsigned long long)c->id, c->peer);
     conn_close_now(c);

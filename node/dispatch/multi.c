@@ -197,11 +197,11 @@ static void append(struct multi *m, const struct request *rq)
 static bool is_over_limit(const struct conn *c, const struct request *rq)
 {
     if (multi_of(c)->queue.len + rq->wire_bytes <= config.client_query_buffer_limit) return false;
-    log_warning("net",
-                "closing client id=%llu addr=%s: the commands of its transaction are over "
-                "client-query-buffer-limit (%llu)",
-                (unsigned long long)c->id, c->peer,
-                (unsigned long long)config.client_query_buffer_limit);
+    log_warning(
+        "net",
+        "closing client id=%llu{client_id} addr=%s{peer}: the commands of its transaction are over "
+        "client-query-buffer-limit (%llu{limit_bytes})",
+        (unsigned long long)c->id, c->peer, (unsigned long long)config.client_query_buffer_limit);
     return true;
 }
 

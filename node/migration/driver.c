@@ -298,7 +298,7 @@ static void abort_migration(struct driver *d)
 {
     const struct topo_mig_abort body = {.id = d->migration->id, .reason = bytes_of(d->why)};
     slot_export.interrupted = true;
-    log_warning("slots", "giving up migration %s: %s", d->id.text, d->why);
+    log_warning("slots", "giving up migration %s{migration}: %s{reason}", d->id.text, d->why);
     while (!d->ended && !node.stopping && !propose(d, TOPO_MIG_ABORT, &body))
         (void)poll(NULL, 0, RETRY_MS);
 }
@@ -315,9 +315,11 @@ void *export__drive(void *unused)
     if (goes_on(&d) && dial(&d) && sync_target(&d) && step_to(&d, TOPO_MIG_COPY) && copy(&d) &&
         step_to(&d, TOPO_MIG_CATCHUP) && catch_up(&d) && step_to(&d, TOPO_MIG_SWITCH) &&
         hand_over(&d))
-        log_notice("slots", "migration %s is done: %llu bytes sent, slots frozen for %llu ms",
-                   d.id.text, (unsigned long long)slot_export.sent_bytes,
-                   (unsigned long long)slot_export.pause_ms);
+        log_notice(
+            "slots",
+            "migration %s{migration} is done: %llu{bytes} bytes sent, slots frozen for %llu{ms} ms",
+            d.id.text, (unsigned long long)slot_export.sent_bytes,
+            (unsigned long long)slot_export.pause_ms);
     else
         abort_migration(&d);
     link_close(&d.link);

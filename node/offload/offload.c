@@ -314,7 +314,8 @@ static bool open_tier(struct worker *w)
     o->tier = tier_open(&w->shard, dir, &why);
     if (o->tier == NULL)
         log_warning("offload",
-                    "cannot create a file in disk-offload-dir '%s': %.*s. Name a directory that "
+                    "cannot create a file in disk-offload-dir '%s{dir}': %.*s{reason}. Name a "
+                    "directory that "
                     "this user can write to",
                     dir, (int)why.len, (const char *)why.data);
     buf_free(&why);

@@ -93,12 +93,13 @@ static enum rc commit(struct io *io)
         atomic_store(&checkpoint_imported_bytes, 0);
         atomic_store(&run.before_bytes, 0);
         atomic_store(&run.since_bytes, run.cut_bytes);
-        log_notice("checkpoint", "%.1f MB written in %lld s; %u WAL files removed",
+        log_notice("checkpoint",
+                   "%.1f{mb} MB written in %lld{seconds} s; %u{files_removed} WAL files removed",
                    (double)stats.bytes / (1 << 20), (long long)saving_ms(&checkpoint) / 1000,
                    stats.files_removed);
     } else {
-        log_warning("checkpoint", "commit failed: %s%s%.*s; the WAL is unchanged", rc_text(rc),
-                    why.len > 0 ? ": " : "", (int)why.len, (const char *)why.data);
+        log_warning("checkpoint", "commit failed: %s{error}%s%.*s{reason}; the WAL is unchanged",
+                    rc_text(rc), why.len > 0 ? ": " : "", (int)why.len, (const char *)why.data);
     }
     buf_free(&why);
     return rc;
@@ -113,7 +114,7 @@ static void *finish(void *arg)
     } else {
         journal_checkpoint_drop(run.cp, arg);
         if (!atomic_load(&node.stopping))
-            log_warning("checkpoint", "abandoned: %s; the WAL is unchanged", rc_text(rc));
+            log_warning("checkpoint", "abandoned: %s{error}; the WAL is unchanged", rc_text(rc));
     }
     note_end(rc == RC_OK);
     return NULL;
@@ -177,7 +178,7 @@ static enum rc cut_logs(struct worker *leader)
 
 static void cannot_begin(enum rc rc)
 {
-    if (rc != RC_CLOSED) log_warning("checkpoint", "cannot begin: %s", rc_text(rc));
+    if (rc != RC_CLOSED) log_warning("checkpoint", "cannot begin: %s{error}", rc_text(rc));
     note_end(false);
 }
 

@@ -260,9 +260,10 @@ static void *write_file(void *arg)
     dump_file_free(&f.out);
     bool ok = publish(&f);
     if (ok)
-        log_notice("dump", "%.1f MB saved", (double)f.bytes / (1 << 20));
+        log_notice("dump", "%.1f{mb} MB saved", (double)f.bytes / (1 << 20));
     else if (f.err != 0)
-        log_warning("dump", "the dump failed, and the previous one is kept: %s", strerror(f.err));
+        log_warning("dump", "the dump failed, and the previous one is kept: %s{error}",
+                    strerror(f.err));
     else
         log_notice("dump", "the dump was cancelled, and the previous one is kept");
     note_end(ok, f.err != 0);
@@ -321,7 +322,7 @@ static enum rc begin_walks(struct worker *leader)
 
 static void cannot_begin(enum rc rc)
 {
-    if (rc != RC_CLOSED) log_warning("dump", "cannot begin: %s", rc_text(rc));
+    if (rc != RC_CLOSED) log_warning("dump", "cannot begin: %s{error}", rc_text(rc));
     atomic_store(&run.whole, false);
     atomic_store(&run.failed, true);
     saving_over();
@@ -473,7 +474,7 @@ static bool save_before_stop(const sigset_t *signals, const char *signal_name)
 {
     (void)signals;
     if (!dump_is_due_at_stop()) return false;
-    log_notice("stop", "%s received: saving all keys first", signal_name);
+    log_notice("stop", "%s{signal} received: saving all keys first", signal_name);
     atomic_store(&run.stop_asked, true);
     return true;
 }

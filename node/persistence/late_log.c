@@ -66,8 +66,8 @@ static void *open_set(void *io)
         if (rc != RC_OK) journal_set_close(late.set);
     }
     if (rc != RC_OK) {
-        log_warning("journal", "appendonly yes: the WAL cannot be opened: %s%s%.*s", rc_text(rc),
-                    why.len > 0 ? ": " : "", (int)why.len,
+        log_warning("journal", "appendonly yes: the WAL cannot be opened: %s{error}%s%.*s{reason}",
+                    rc_text(rc), why.len > 0 ? ": " : "", (int)why.len,
                     why.len > 0 ? (const char *)why.data : "");
         late.not_before_ms = mono_ms() + AGAIN_MS;
     }
@@ -192,7 +192,8 @@ static void *close_set(void *io)
         rc = journal_set_drop(late.set, io, &why);
     }
     if (rc != RC_OK)
-        log_warning("journal", "appendonly no: the old WAL could not be removed: %s: %.*s",
+        log_warning("journal",
+                    "appendonly no: the old WAL could not be removed: %s{error}: %.*s{reason}",
                     rc_text(rc), (int)why.len, why.len > 0 ? (const char *)why.data : "");
     journal_set_close(late.set);
     buf_free(&why);

@@ -66,8 +66,8 @@ static void tell_progress(const char *doing)
     load_progress(&done, &total);
     replay = atomic_load_explicit(&node.load.replay_bytes, memory_order_relaxed);
     double percent = total > 0 ? (double)done * 100 / (double)total : 100;
-    log_notice("recovery", "%s %.1f MB of %s: %.0f %% of the load is done", doing,
-               (double)(replay > 0 ? replay : total) / (1 << 20), node.load.source, percent);
+    log_notice("recovery", "%s %.1f{mb} MB of %s{source}: %.0f{percent} %% of the load is done",
+               doing, (double)(replay > 0 ? replay : total) / (1 << 20), node.load.source, percent);
     notify_service("STATUS=Loading: %.0f %% done\nEXTEND_TIMEOUT_USEC=%u", percent, PATIENCE_US);
 }
 
@@ -76,7 +76,7 @@ static void tell_progress(const char *doing)
 static void note_stop(int number)
 {
     if (!atomic_exchange(&node.stopping, true))
-        log_notice("stop", "%s received while loading the data: shutting down",
+        log_notice("stop", "%s{signal} received while loading the data: shutting down",
                    number == SIGINT ? "SIGINT" : "SIGTERM");
 }
 
@@ -132,8 +132,9 @@ bool load_watch(void *ctx, uint64_t done, uint64_t total)
 
 static void log_failure(const char *what, enum rc rc, const struct buf *why)
 {
-    log_warning("recovery", "%s: %s%s%.*s", what, rc_text(rc), why->len > 0 ? ": " : "",
-                (int)why->len, why->len > 0 ? (const char *)why->data : "");
+    log_warning("recovery", "%s{what}: %s{error}%s%.*s{reason}", what, rc_text(rc),
+                why->len > 0 ? ": " : "", (int)why->len,
+                why->len > 0 ? (const char *)why->data : "");
 }
 
 static bool open_logs(struct io *io, const sigset_t *signals, bool *failed_out)
@@ -174,10 +175,11 @@ static bool begin_generation(void)
 static void tell_hidden(uint64_t keys, uint32_t last)
 {
     if (keys == 0) return;
-    log_warning("recovery",
-                "%llu keys in databases up to %u are kept, but no client reaches them: databases "
-                "is %u. To use them start with databases %u",
-                (unsigned long long)keys, last, config.databases, last + 1);
+    log_warning(
+        "recovery",
+        "%llu{keys} keys in databases up to %u{db} are kept, but no client reaches them: databases "
+        "is %u. To use them start with databases %u",
+        (unsigned long long)keys, last, config.databases, last + 1);
 }
 
 void load_tell(uint64_t bytes)
@@ -193,7 +195,8 @@ void load_tell(uint64_t bytes)
             hidden += here;
             if (db > last) last = db;
         }
-    log_notice("recovery", "%llu keys loaded from %.1f MB of %s in %.3f seconds",
+    log_notice("recovery",
+               "%llu{keys} keys loaded from %.1f{mb} MB of %s{source} in %.3f{seconds} seconds",
                (unsigned long long)keys, (double)bytes / (1 << 20), node.load.source,
                (double)took_us / 1e6);
     tell_hidden(hidden, last);
@@ -416,9 +419,10 @@ static void choose_shards(struct io *io)
     if (config.shards != 0 || !config.cluster_enabled) return;
     uint32_t logs = journal_dir_logs(io, node_journal_opts(false).dir);
     if (logs == 0 || logs == node.shards) return;
-    log_notice("start",
-               "this member keeps the %u shard%s of its data; set `shards %u` to use all CPUs",
-               logs, logs == 1 ? "" : "s", node.shards);
+    log_notice(
+        "start",
+        "this member keeps the %u{shards} shard%s of its data; set `shards %u` to use all CPUs",
+        logs, logs == 1 ? "" : "s", node.shards);
     node.shards = logs;
 }
 

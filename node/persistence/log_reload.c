@@ -88,7 +88,7 @@ static void when_alone(struct worker *w, bool alone)
     }
     if (rc != RC_OK) {
         if (run.why->len == 0) buf_addf(run.why, "%s", rc_text(rc));
-        log_warning("recovery", "DEBUG LOADAOF: %.*s", (int)run.why->len,
+        log_warning("recovery", "DEBUG LOADAOF: %.*s{reason}", (int)run.why->len,
                     (const char *)run.why->data);
     }
     struct everywhere *ask = run.ask;

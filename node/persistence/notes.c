@@ -50,7 +50,7 @@ static void *save(void *unused)
         (void)fprintf(f, "%s %lld\n", names[i], (long long)notes[i]);
     bool ok = f != NULL && fflush(f) == 0 && fdatasync(fileno(f)) == 0;
     if ((f != NULL && fclose(f) != 0) || !ok || rename(fresh, path) != 0)
-        log_verbose("notes", "%s cannot be written", path);
+        log_verbose("notes", "%s{path} cannot be written", path);
     (void)pthread_mutex_unlock(&lock);
     return unused;
 }

@@ -60,7 +60,7 @@ static void end_run(struct io_stream *s, int32_t err)
 static void on_reply(struct io_stream *s, const uint8_t *data, size_t len)
 {
     if (len > 3 && data[0] == '-')
-        log_warning("queue", "the command of a trigger failed: %.*s", (int)(len - 3),
+        log_warning("queue", "the command of a trigger failed: %.*s{reason}", (int)(len - 3),
                     (const char *)data + 1);
     end_run(s, 0);
 }

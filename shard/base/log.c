@@ -4,6 +4,11 @@
  *   logfmt   ts=2025-03-07T10:20:30.123Z level=notice pid=1234 role=M thread=shard-0 room=shard msg="message"
  *   json     {"ts":"2025-03-07T10:20:30.123Z","level":"notice","pid":1234,...,"msg":"message"}
  *
+ * A conversion in the format may be followed by a field name in braces: "replica %s{replica} is gone".
+ * The message leaves the name out. In logfmt and JSON the value also becomes a field of that name,
+ * and the field `event` holds the format with the names, which is the same for all such lines. The
+ * names of the fixed fields above cannot be used.
+ *
  * The text form is Redis's, so that what reads Redis logs reads ours; its time is local, the time of
  * the other two is UTC. The descriptor never changes once a file is open: opening again (another
  * path, or the same after rotation) puts the new file under the old number by dup3, so a thread that
@@ -32,6 +37,9 @@
 #define MESSAGE_BYTES_MAX 2048 /* longer messages are cut */
 #define LINE_BYTES_MAX 8192 /* holds any message but one that is mostly escapes: that is cut too */
 #define THREAD_NAME_BYTES 16
+#define FORMAT_BYTES_MAX 512
+#define FIELDS_MAX 8
+#define FIELD_BYTES_MAX 400 /* A longer value is cut. The message may have more of it. */
 
 static _Atomic int log_fd = STDOUT_FILENO;
 static _Atomic int log_level = LOG_NOTICE;
@@ -155,6 +163,84 @@ void log_set_thread(const char *name)
     thread_name[len] = '\0';
 }
 
+/* ---- fields */
+
+struct field {
+    struct bytes name;
+    size_t start, end; /* Where the value lies in the message. */
+    bool is_number;
+};
+struct message {
+    char text[MESSAGE_BYTES_MAX];
+    char format[FORMAT_BYTES_MAX];  /* The caller's format without the field names. */
+    char pattern[FORMAT_BYTES_MAX]; /* The same with {name}, or {}, in place of each conversion. */
+    struct field fields[FIELDS_MAX];
+    uint32_t count;
+};
+
+/* Returns the length of the "{name}" at the start of `text`, or 0. */
+static size_t name_length(const char *text)
+{
+    size_t len = text[0] == '{' ? 1 + strspn(text + 1, "abcdefghijklmnopqrstuvwxyz_") : 0;
+    return len > 1 && text[len] == '}' ? len + 1 : 0;
+}
+
+/* Fills in the format, the pattern and the fields. For now `start` and `end` are offsets in the format. */
+static void parse_format(struct message *m, const char *fmt)
+{
+    char *format = m->format, *pattern = m->pattern;
+    assert(strlen(fmt) < FORMAT_BYTES_MAX);
+    m->count = 0;
+    while (*fmt != '\0') {
+        size_t len = *fmt == '%' ? 2 + strspn(fmt + 1, "-+ #0123456789.*hlzjt") : 1;
+        char last = fmt[len - 1];
+        size_t start = (size_t)(format - m->format);
+        format = mempcpy(format, fmt, len);
+        fmt += len;
+        if (len == 1 || last == '%') {
+            *pattern++ = last;
+            continue;
+        }
+        size_t named = name_length(fmt);
+        pattern = named > 0 ? mempcpy(pattern, fmt, named) : mempcpy(pattern, "{}", 2);
+        if (named > 0 && m->count < FIELDS_MAX)
+            m->fields[m->count++] = (struct field){bytes_view(fmt + 1, named - 2), start,
+                                                   start + len, strchr("duf", last) != NULL};
+        fmt += named;
+    }
+    *format = *pattern = '\0';
+}
+
+/* Formats the first `len` bytes of the format, and returns the length of the result, at most that of a whole message. */
+static size_t format_start(char *out, size_t len, char *format, va_list args)
+{
+    va_list copy;
+    char kept = format[len];
+    format[len] = '\0';
+    va_copy(copy, args);
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored                                                                     \
+    "-Wformat-nonliteral" /* It was checked at the call of log_write(). */
+    int n = vsnprintf(out, MESSAGE_BYTES_MAX, format, copy);
+#pragma GCC diagnostic pop
+    va_end(copy);
+    format[len] = kept;
+    assert(n >= 0);
+    return n < MESSAGE_BYTES_MAX ? (size_t)n : MESSAGE_BYTES_MAX - 1;
+}
+
+/* A value lies between the output of the format up to its conversion and the output up to the end of that conversion. So the
+ * arguments are never taken apart here, and no text in them can be mistaken for a field. */
+static void format_message(struct message *m, bool with_fields, va_list args)
+{
+    if (!with_fields) m->count = 0;
+    for (struct field *f = m->fields; f < m->fields + m->count; f++) {
+        f->start = format_start(m->text, f->start, m->format, args);
+        f->end = format_start(m->text, f->end, m->format, args);
+    }
+    (void)format_start(m->text, strlen(m->format), m->format, args);
+}
+
 /* ---- the line */
 
 struct line {
@@ -269,6 +355,36 @@ static void put_time(struct line *l, bool local)
     if (!local) put_text(l, "Z");
 }
 
+static bool is_decimal(const char *text)
+{
+    text += *text == '-';
+    return *text != '\0' && text[strspn(text, "0123456789.")] == '\0' &&
+           (text[0] != '0' || text[1] == '\0' || text[1] == '.');
+}
+
+static void put_field(struct line *l, struct bytes name, const char *value, bool bare,
+                      enum log_format format)
+{
+    if (l->len > LINE_BYTES_MAX / 2) return; /* The message must still fit. */
+    put_text(l, format == LOG_JSON ? ",\"" : " ");
+    put(l, (const char *)name.data, name.len);
+    put_text(l, format == LOG_JSON ? "\":" : "=");
+    if (!bare) put_text(l, "\"");
+    put_message(l, value, format);
+    if (!bare) put_text(l, "\"");
+}
+
+static void put_fields(struct line *l, const struct message *m, enum log_format format)
+{
+    if (m->count > 0) put_field(l, BYTES_LIT("event"), m->pattern, false, format);
+    for (const struct field *f = m->fields; f < m->fields + m->count; f++) {
+        char value[FIELD_BYTES_MAX];
+        (void)snprintf(value, sizeof value, "%.*s", (int)(f->end - f->start), m->text + f->start);
+        if (value[0] != '\0')
+            put_field(l, f->name, value, f->is_number && is_decimal(value), format);
+    }
+}
+
 static void line_text(struct line *l, enum log_level level, const char *room, const char *message)
 {
     const char role_mark[] = {':', atomic_load_explicit(&log_role, memory_order_relaxed), ' ',
@@ -286,7 +402,8 @@ static void line_text(struct line *l, enum log_level level, const char *room, co
     put_tail(l, "\n");
 }
 
-static void line_logfmt(struct line *l, enum log_level level, const char *room, const char *message)
+static void line_logfmt(struct line *l, enum log_level level, const char *room,
+                        const struct message *m)
 {
     const char role[] = {atomic_load_explicit(&log_role, memory_order_relaxed), '\0'};
     put_text(l, "ts=");
@@ -305,8 +422,9 @@ static void line_logfmt(struct line *l, enum log_level level, const char *room, 
         put_text(l, " room=");
         put_text(l, room);
     }
+    put_fields(l, m, LOG_LOGFMT);
     put_text(l, " msg=\"");
-    put_message(l, message, LOG_LOGFMT);
+    put_message(l, m->text, LOG_LOGFMT);
     put_tail(l, "\"\n");
 }
 
@@ -320,7 +438,8 @@ static void json_field(struct line *l, const char *name, const char *value)
     put_text(l, "\"");
 }
 
-static void line_json(struct line *l, enum log_level level, const char *room, const char *message)
+static void line_json(struct line *l, enum log_level level, const char *room,
+                      const struct message *m)
 {
     const char role[] = {atomic_load_explicit(&log_role, memory_order_relaxed), '\0'};
     put_text(l, "{\"ts\":\"");
@@ -332,8 +451,9 @@ static void line_json(struct line *l, enum log_level level, const char *room, co
     json_field(l, "role", role);
     json_field(l, "thread", thread_name);
     json_field(l, "room", room);
+    put_fields(l, m, LOG_JSON);
     put_text(l, ",\"msg\":\"");
-    put_message(l, message, LOG_JSON);
+    put_message(l, m->text, LOG_JSON);
     put_tail(l, "\"}\n");
 }
 
@@ -352,23 +472,25 @@ void log_write(enum log_level level, const char *room, const char *fmt, ...)
 {
     if (level < log_get_level() || level >= LOG_NOTHING) return;
     int former_errno = errno; /* callers log and then look at errno */
-    char message[MESSAGE_BYTES_MAX];
+    enum log_format format =
+        (enum log_format)atomic_load_explicit(&log_format, memory_order_relaxed);
+    struct message m;
     va_list args;
+    parse_format(&m, fmt);
     va_start(args, fmt);
-    int n = vsnprintf(message, sizeof message, fmt, args);
+    format_message(&m, format != LOG_TEXT, args);
     va_end(args);
-    assert(n >= 0);
     struct line l;
     l.len = 0;
-    switch ((enum log_format)atomic_load_explicit(&log_format, memory_order_relaxed)) {
+    switch (format) {
     case LOG_LOGFMT:
-        line_logfmt(&l, level, room, message);
+        line_logfmt(&l, level, room, &m);
         break;
     case LOG_JSON:
-        line_json(&l, level, room, message);
+        line_json(&l, level, room, &m);
         break;
     case LOG_TEXT:
-        line_text(&l, level, room, message);
+        line_text(&l, level, room, m.text);
         break;
     }
     line_write(&l);

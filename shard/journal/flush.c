@@ -45,7 +45,7 @@ void journal__refuse(struct journal *j, enum rc rc)
     j->refuse_rc = rc;
     j->failed = rc == RC_IO;
     j->grant = 0;
-    log_warning("journal", "log %u%s: %s", j->log,
+    log_warning("journal", "log %u{wal}%s: %s{error}", j->log,
                 j->background ? ", its checkpoint" : " refuses writes", rc_text(rc));
     if (j->events.on_refuse != NULL) j->events.on_refuse(j->events.ctx, true, rc);
 }
@@ -55,7 +55,7 @@ void journal__resume(struct journal *j)
     if (!j->refusing || j->failed || j->write_stalled || j->make_stalled) return;
     j->refusing = false;
     j->refuse_rc = RC_OK;
-    log_notice("journal", "log %u takes writes again", j->log);
+    log_notice("journal", "log %u{wal} takes writes again", j->log);
     if (j->events.on_refuse != NULL) j->events.on_refuse(j->events.ctx, false, RC_OK);
 }
 
@@ -145,7 +145,7 @@ static void on_synced(struct io_op *op, int32_t result)
     if (result < 0) {
         /* Never retry a failed sync: the kernel may have dropped the dirty pages and would then
          * report success. */
-        log_warning("journal", "log %u: sync failed: %s", j->log, strerror(-result));
+        log_warning("journal", "log %u{wal}: sync failed: %s{error}", j->log, strerror(-result));
         journal__refuse(j, RC_IO);
         return;
     }
@@ -315,7 +315,8 @@ static enum outcome after_write(struct journal *j, int64_t result)
         return WRITE_STOPPED;
     }
     if (result < 0) {
-        log_warning("journal", "log %u: write failed: %s", j->log, strerror((int)-result));
+        log_warning("journal", "log %u{wal}: write failed: %s{error}", j->log,
+                    strerror((int)-result));
         journal__refuse(j, RC_IO);
         return WRITE_STOPPED;
     }

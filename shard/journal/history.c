@@ -58,9 +58,10 @@ void journal__history_load(struct journal_set *set)
     enum rc rc = journal__manifest_read(set->io, set->dir, "HISTORY", &set->history, &why);
     if (rc != RC_OK) journal__manifest_free(&set->history);
     if (rc != RC_OK && rc != RC_NOTFOUND)
-        log_warning("journal",
-                    "the retained WAL is ignored, so point-in-time recovery cannot use it: %.*s",
-                    (int)why.len, (const char *)why.data);
+        log_warning(
+            "journal",
+            "the retained WAL is ignored, so point-in-time recovery cannot use it: %.*s{reason}",
+            (int)why.len, (const char *)why.data);
     why.len = 0;
     set->awaits_holds = journal_slots_read(set, set->io, &why) == RC_OK;
     buf_free(&why);

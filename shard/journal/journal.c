@@ -253,7 +253,7 @@ static void tidy(struct journal *j)
         unlink_segment(j, s);
     if (j->making != NULL) unlink_segment(j, j->making);
     if (j->io->ops->file_sync(j->io, j->dir_fd) < 0)
-        log_warning("journal", "log %u: cannot sync the directory", j->log);
+        log_warning("journal", "log %u{wal}: cannot sync the directory", j->log);
 }
 
 void journal__discard(struct journal *j)
@@ -286,7 +286,8 @@ void journal_close(struct journal *j, bool clean)
     if (whole)
         tidy(j);
     else
-        log_warning("journal", "log %u: %" PRIu64 " bytes could not be written before the stop",
+        log_warning("journal",
+                    "log %u{wal}: %" PRIu64 "{bytes} bytes could not be written before the stop",
                     j->log, journal__lsn(j) - j->synced);
     journal__discard(j);
 }

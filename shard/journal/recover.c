@@ -178,7 +178,8 @@ static void warn_cut(const struct journal__walk *w, uint64_t bytes, const char *
 {
     char where[WHERE_BYTES];
     journal__reader_where(&w->r, w->lsn, where, sizeof where);
-    log_warning("journal", "%s: %s: %" PRIu64 " bytes cut off", where, reason, bytes);
+    log_warning("journal", "%s{path}: %s{reason}: %" PRIu64 "{bytes} bytes cut off", where, reason,
+                bytes);
 }
 
 /* Reports progress to opts.watch. Returns false if the callback asks to stop. */
@@ -309,8 +310,9 @@ static void warn_dropped(const struct journal__generation *g, uint32_t log_index
                          uint64_t to)
 {
     log_warning("journal",
-                "generation %" PRIu32 " log %" PRIu32 ": cut at %" PRIu64 ", %" PRIu64
-                " bytes dropped: they depend on a transaction that other logs do not hold",
+                "generation %" PRIu32 "{generation} log %" PRIu32 "{wal}: cut at %" PRIu64
+                "{offset}, %" PRIu64
+                "{bytes} bytes dropped: they depend on a transaction that other logs do not hold",
                 g->number, log_index, to, from - to);
 }
 
@@ -355,7 +357,8 @@ static void give_up_after(struct journal_set *set, uint32_t index)
 {
     struct journal__manifest *m = &set->manifest;
     while (m->count > index + 1) {
-        log_warning("journal", "generation %" PRIu32 " follows the damage and is discarded",
+        log_warning("journal",
+                    "generation %" PRIu32 "{generation} follows the damage and is discarded",
                     m->generations[m->count - 1].number);
         journal__manifest_drop(m, m->count - 1);
     }

@@ -222,10 +222,11 @@ static bool step_around(struct journal *j, int32_t result)
     }
     bool writes = j->step == STEP_OPEN || j->step == STEP_HEAD || j->step == STEP_ZERO;
     if (!writes || !j->making->direct || !unknown) return false;
-    log_notice("journal",
-               "log %u: the file system refuses O_DIRECT: appendfsync always writes through the "
-               "page cache",
-               j->log);
+    log_notice(
+        "journal",
+        "log %u{wal}: the file system refuses O_DIRECT: appendfsync always writes through the "
+        "page cache",
+        j->log);
     j->direct_refused = true;
     j->making->direct = false;
     j->reopen = true;
@@ -239,8 +240,8 @@ static void step_failed(struct journal *j, int32_t result)
     if (step_around(j, result)) return;
     bool lack = is_for_lack(result);
     if (!lack || !j->make_stalled)
-        log_warning("journal", "log %u: cannot prepare %s: %s", j->log, j->make_path,
-                    strerror(-result));
+        log_warning("journal", "log %u{wal}: cannot prepare %s{path}: %s{error}", j->log,
+                    j->make_path, strerror(-result));
     j->make_stalled = lack;
     /* Write the file again after a failed sync: the kernel marks the lost pages clean, so a
      * second sync would falsely succeed. */

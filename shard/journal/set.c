@@ -297,7 +297,7 @@ enum rc journal_set_start(struct journal_set *set, struct buf *why)
     if (rc == RC_OK) rc = journal__files_clean(set, why);
     if (rc != RC_OK) return rc;
     const struct journal__generation *g = &set->manifest.generations[set->manifest.count - 1];
-    log_verbose("journal", "generation %" PRIu32 " with %u logs %s", g->number, g->logs,
+    log_verbose("journal", "generation %" PRIu32 "{generation} with %u logs %s", g->number, g->logs,
                 go_on ? "goes on" : "begins");
     journal__reserve_take(set->io, set->dir);
     set->started = true;

@@ -262,7 +262,8 @@ void store_retry(struct store *s)
 void store_lost(struct extent at, const char *why)
 {
     log_warning("offload",
-                "a value cannot be read back from disk-offload-dir (offset %llu: %s). The node "
+                "a value cannot be read back from disk-offload-dir (offset %llu{offset}: "
+                "%s{reason}). The node "
                 "stops rather than serve or save wrong data. Check the disk and start it again: "
                 "it loads its log or dump, which do not depend on that file",
                 (unsigned long long)(position_of(at.block) + at.offset), why);

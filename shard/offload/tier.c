@@ -56,11 +56,12 @@ static void set_full(struct tier *t, bool full)
     spill__abandon(&t->spill);
     int64_t now_ms = reactor_now_ms(&t->shard->reactor);
     if (now_ms - atomic_exchange(&last_full_ms, now_ms) < WARN_AGAIN_MS) return;
-    log_warning("offload",
-                "no more values can be offloaded (%s): maxmemory-policy applies until there is "
-                "room again. Free space in disk-offload-dir, or raise disk-offload-max-size",
-                t->store.failed_count > 0 ? "the disk refuses writes"
-                                          : "the size limit is reached or the disk is nearly full");
+    log_warning(
+        "offload",
+        "no more values can be offloaded (%s{reason}): maxmemory-policy applies until there is "
+        "room again. Free space in disk-offload-dir, or raise disk-offload-max-size",
+        t->store.failed_count > 0 ? "the disk refuses writes"
+                                  : "the size limit is reached or the disk is nearly full");
 }
 
 void tier__set_drained(struct tier *t)

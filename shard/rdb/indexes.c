@@ -354,8 +354,9 @@ static void read_all(struct reader *r, const char *what, void (*read_one)(struct
         r->name.count > 0 ? varint_get(r->name.all.data, r->name.all.data + r->name.all.len, &len)
                           : NULL;
     log_warning("rdb",
-                "%llu %s of Redis, from \"%.*s\" on, are NOT taken over: Moon cannot read their "
-                "version %u. "
+                "%llu{count} %s{what} of Redis, from \"%.*s{name}\" on, are NOT taken over: Moon "
+                "cannot read their "
+                "version %u{version}. "
                 "Make them again by their commands",
                 (unsigned long long)left, what, (int)(len < 100 ? len : 100),
                 name != NULL ? (const char *)name : "", r->version);
@@ -378,7 +379,8 @@ bool rdb_take_module_aux(struct rdb_in *in)
         log_warning("rdb", "indexes of Valkey Search are NOT taken over: make them again with "
                            "FT.CREATE. FT._LIST on Valkey names them");
     else if (in->reports)
-        log_notice("rdb", "what the module type %s keeps beside its keys is left out", module);
+        log_notice("rdb", "what the module type %s{name} keeps beside its keys is left out",
+                   module);
     buf_free(&r.name.all);
     buf_free(&r.head.all);
     buf_free(&r.schema.all);

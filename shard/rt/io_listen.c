@@ -51,7 +51,7 @@ static int watch(const struct io__listeners *ls, struct io__listener *l, int how
 
 static void back_off(struct io__listeners *ls, struct io__listener *l, int err)
 {
-    log_warning("rt", "accept failed: %s; trying again in %llu ms", strerror(err),
+    log_warning("rt", "accept failed: %s{error}; trying again in %llu{ms} ms", strerror(err),
                 IO__ACCEPT_RETRY_NS / 1000000);
     (void)watch(ls, l, EPOLL_CTL_MOD, 0);
     l->retry_ns = clock_mono_ns(&clock_real) + IO__ACCEPT_RETRY_NS;

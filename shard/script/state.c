@@ -69,7 +69,7 @@ void *script__grow(lua_State *l, struct buf *b, size_t more)
 
 static int panic(lua_State *l)
 {
-    log_warning("script", "an error of Lua outside of lua_pcall: %s", lua_tostring(l, -1));
+    log_warning("script", "an error of Lua outside of lua_pcall: %s{error}", lua_tostring(l, -1));
     assert(false);
     return 0;
 }
@@ -104,7 +104,7 @@ static struct script *state_new(struct shard *sh)
     s->bytes_kept = s->bytes;
     if (rc == LUA_OK) return s;
     if (rc != LUA_ERRMEM)
-        log_warning("script", "no Lua state could be made: %s", lua_tostring(s->lua, -1));
+        log_warning("script", "no Lua state could be made: %s{error}", lua_tostring(s->lua, -1));
     script_close(sh);
     return NULL;
 }

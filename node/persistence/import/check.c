@@ -87,11 +87,11 @@ enum rc import__check_keys(struct import_check *c, const char *path, uint64_t *e
 
 static void tell_cut(const struct import_file *f, uint64_t end, uint64_t size, bool in_multi)
 {
-    log_warning(
-        "import",
-        "%s ends in the middle of a %s: its last %llu bytes, from offset %llu on, are left out",
-        f->path, in_multi ? "transaction (MULTI)" : "command", (unsigned long long)(size - end),
-        (unsigned long long)end);
+    log_warning("import",
+                "%s{path} ends in the middle of a %s{kind}: its last %llu{bytes} bytes, from "
+                "offset %llu{offset} on, are left out",
+                f->path, in_multi ? "transaction (MULTI)" : "command",
+                (unsigned long long)(size - end), (unsigned long long)end);
 }
 
 /* Decides whether a file's truncated end is acceptable. Only the last file may be truncated; an

@@ -263,8 +263,9 @@ static void run_definition(struct worker *w, const struct bytes *argv, uint32_t 
                          .wire_bytes = (uint32_t)bytes + 16 * argc};
     if (spec_fits_arity(rq.spec, argc)) multi_run_spread(&w->cross, &rq, &reply);
     if (said.len == 0 || reply.errored)
-        log_warning("import", "%s %.*s of Redis is NOT taken over: %.*s", name, (int)argv[1].len,
-                    (const char *)argv[1].data, said.len > 3 ? (int)said.len - 3 : 0,
+        log_warning("import", "%s{name} %.*s{object} of Redis is NOT taken over: %.*s{reason}",
+                    name, (int)argv[1].len, (const char *)argv[1].data,
+                    said.len > 3 ? (int)said.len - 3 : 0,
                     said.len > 3 ? (const char *)said.data + 1 : "");
     buf_free(&said);
 }

@@ -234,9 +234,10 @@ void import__pass_over(void)
     if (t.dump[0] != 0 && is_ours(t.dump)) t.dump[0] = 0;
     note_unread(&t, read);
     if (unread[0] != 0 && read[0] == 0)
-        log_notice("import",
-                   "%s: data of redis-server, which is not read: this node has data of its own",
-                   unread);
+        log_notice(
+            "import",
+            "%s{path}: data of redis-server, which is not read: this node has data of its own",
+            unread);
 }
 
 enum rc import__look(struct io *io, import_watch *watch, void *ctx, bool *found_out,
@@ -250,7 +251,7 @@ enum rc import__look(struct io *io, import_watch *watch, void *ctx, bool *found_
     *found_out = n.count > 0;
     note_unread(&t, import__plan.names);
     if (unread[0] != 0)
-        log_warning("import", "%s: data of redis-server, which is NOT read%s%s", unread,
+        log_warning("import", "%s{path}: data of redis-server, which is NOT read%s%s", unread,
                     *found_out ? ": it is taken from " : "", import__plan.names);
     if (rc == RC_OK && *found_out) rc = look_at_all(&c, &n, import__plan.as_of_log, why);
     mem_free(MEM_NODE, n.path, n.count * sizeof *n.path);

@@ -17,7 +17,7 @@
 
 static void say(const char *what, enum rc rc, struct buf *why)
 {
-    log_warning("import", "%s: %.*s", what, (int)why->len,
+    log_warning("import", "%s{what}: %.*s{error}", what, (int)why->len,
                 why->len > 0 ? (const char *)why->data : rc_text(rc));
 }
 

@@ -109,8 +109,10 @@ static bool scan(const struct reader *r, size_t at, uint32_t flow, struct flow_g
 static COLD void damage(const char *what, const struct buf *detail)
 {
     if (atomic_exchange(&damaged, true)) return;
-    log_warning("flow", "the primary's stream cannot be applied: %s %.*s; a full sync follows",
-                what, (int)detail->len, detail->len > 0 ? (const char *)detail->data : "");
+    log_warning(
+        "flow",
+        "the primary's stream cannot be applied: %s{what} %.*s{reason}; a full sync follows", what,
+        (int)detail->len, detail->len > 0 ? (const char *)detail->data : "");
     flow__diverge(true);
 }
 

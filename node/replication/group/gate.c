@@ -219,7 +219,8 @@ void flow__clients_paused(bool began, bool ended)
  * only a closed connection tells the client that the outcome is unknown. */
 static void give_up(struct conn *c)
 {
-    log_verbose("flow", "closing client id=%llu addr=%s: its replies cannot be committed",
+    log_verbose("flow",
+                "closing client id=%llu{client_id} addr=%s{peer}: its replies cannot be committed",
                 (unsigned long long)c->id, c->peer);
     conn_close_now(c);
 }

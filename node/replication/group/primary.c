@@ -180,8 +180,8 @@ static void begin_plan(struct flow_feed *feed, struct flow_plan *plan)
     if (plan->kind != FLOW_CONTINUE) flow__snapshot_begin(feed, plan);
     join(feed, &feed->lanes[0]);
     flow_link_put(feed->lanes[0].link, FLOW_PLAN, plan, sizeof *plan);
-    log_notice("flow", "replica %s: %s, %u slots are copied", topo_id_hex(feed->who.node).text,
-               kinds[plan->kind], flow_slots_count(&plan->slots));
+    log_notice("flow", "replica %s{replica}: %s{kind}, %u{slots} slots are copied",
+               topo_id_hex(feed->who.node).text, kinds[plan->kind], flow_slots_count(&plan->slots));
     flow__wake(UINT64_MAX);
 }
 
@@ -237,7 +237,7 @@ void flow__lane_drop(struct flow_worker *fw, struct flow_feed *feed, const char 
     if (lane->link == NULL) return;
     if (flow__lane_streams(feed, lane)) {
         if (why != NULL)
-            log_notice("flow", "flow %u to replica %s ends: %s", flow,
+            log_notice("flow", "flow %u{flow} to replica %s{replica} ends: %s{reason}", flow,
                        topo_id_hex(feed->who.node).text, why);
         flow__snapshot_cancel(flow, lane);
         lane->since_ms = flow__now_ms(fw);
@@ -256,7 +256,7 @@ static void log_refusal(struct flow_worker *fw, struct topo_id from, const char 
     static _Atomic uint64_t next_ms;
     if (flow__now_ms(fw) < next_ms) return;
     next_ms = flow__now_ms(fw) + STRANGER_LOG_MS;
-    log_notice("flow", "node %s is not served: %s", topo_id_hex(from).text, why);
+    log_notice("flow", "node %s{node} is not served: %s{reason}", topo_id_hex(from).text, why);
 }
 
 void flow__primary_accept(struct flow_worker *fw, struct flow_link *link, struct topo_id from)

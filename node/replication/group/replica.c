@@ -85,7 +85,8 @@ static void begin_streaming(void)
     flow__apply_begin(node.workers[0]);
     flows.resyncs[plan->kind]++;
     if (plan->kind == FLOW_REPAIR) flows.slots_repaired += slots;
-    log_notice("flow", "following primary %s in %u flows; %u slots are copied first",
+    log_notice("flow",
+               "following primary %s{primary} in %u{flows} flows; %u{slots} slots are copied first",
                topo_id_hex(flows.orders.primary.node).text, flows.count, slots);
     session.logged[0] = '\0';
     enter(REPLICA_STREAMS);
@@ -97,7 +98,7 @@ static void end_loading(uint64_t now_ms)
     assert(flows.loading && flows.stream == flow_replica.plan.start.stream);
     flows.loading = false;
     flow__log_positions();
-    log_notice("flow", "the copy is complete after %.1f s",
+    log_notice("flow", "the copy is complete after %.1f{seconds} s",
                (double)(now_ms - session.since_ms) / 1000);
 }
 
@@ -105,7 +106,7 @@ static void close_session(uint64_t now_ms)
 {
     bool streamed = flow_replica.stage == REPLICA_STREAMS;
     if (session.failed && strcmp(session.why, session.logged) != 0) {
-        log_notice("flow", "no stream from primary %s: %s; trying again",
+        log_notice("flow", "no stream from primary %s{primary}: %s{reason}; trying again",
                    topo_id_hex(flows.orders.primary.node).text, session.why);
         memcpy(session.logged, session.why, sizeof session.logged);
     }

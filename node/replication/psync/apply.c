@@ -32,7 +32,8 @@ static enum rc refuse(const struct worker *w, enum rc rc, struct bytes name, str
     atomic_fetch_add(&refusals, 1);
     if (now_ms < quiet_until_ms) return rc;
     quiet_until_ms = now_ms + WARN_EVERY_MS;
-    log_warning("replication", "%.*s of the primary was not applied, so the data may differ: %.*s",
+    log_warning("replication",
+                "%.*s{name} of the primary was not applied, so the data may differ: %.*s{reason}",
                 (int)(name.len < 40 ? name.len : 40), (const char *)name.data,
                 (int)(why.len < 200 ? why.len : 200), (const char *)why.data);
     return rc;

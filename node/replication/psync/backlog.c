@@ -68,7 +68,8 @@ void backlog_drop(struct replica *r, const char *why)
 {
     assert(backlog_is_locked());
     if (r->state == REPLICA_DROPPED) return;
-    log_notice("replication", "disconnecting replica %s:%u: %s", r->host, r->port, why);
+    log_notice("replication", "disconnecting replica %s{host}:%u{port}: %s{reason}", r->host,
+               r->port, why);
     backlog_set_state(r, REPLICA_DROPPED);
     backlog_wake(r);
 }

@@ -56,7 +56,7 @@ static void set_running(bool on)
 
 static void give_up(const char *why)
 {
-    log_warning("replication", "FAILOVER is aborted: %s", why);
+    log_warning("replication", "FAILOVER is aborted: %s{reason}", why);
     follow_stop();
     set_running(false);
 }

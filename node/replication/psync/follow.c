@@ -121,7 +121,7 @@ void follow_start(const char *host, uint32_t port, bool failover)
     u->port = port;
     u->failover = failover;
     replace_upstream(u);
-    log_notice("replication", "this node is a replica of %s:%u now", u->host, port);
+    log_notice("replication", "this node is a replica of %s{host}:%u{port} now", u->host, port);
     atomic_fetch_add(&threads, 1);
     int err = pthread_create(&thread, NULL, run_thread, u);
     if (err == 0) {
@@ -129,10 +129,11 @@ void follow_start(const char *host, uint32_t port, bool failover)
         return;
     }
     atomic_fetch_sub(&threads, 1);
-    log_warning("replication",
-                "cannot start the thread for the link to the primary (%s): send REPLICAOF NO ONE, "
-                "then try again",
-                strerror(err));
+    log_warning(
+        "replication",
+        "cannot start the thread for the link to the primary (%s{error}): send REPLICAOF NO ONE, "
+        "then try again",
+        strerror(err));
 }
 
 void follow_stop(void)

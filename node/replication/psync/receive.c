@@ -224,7 +224,7 @@ static bool load_commands(struct worker *w, struct bytes commands)
         const struct bytes *words = (const void *)argv.data;
         rc = apply_words(w, 0, words, argc);
         if (rc == RC_INVALID)
-            log_warning("replication", "%.*s %.*s of the primary is NOT taken over",
+            log_warning("replication", "%.*s{name} %.*s{object} of the primary is NOT taken over",
                         (int)words[0].len, (const char *)words[0].data, (int)words[1].len,
                         (const char *)words[1].data);
     }
@@ -276,8 +276,8 @@ bool upstream_load(struct upstream *u)
     ok = wait_for_shards(&r, 0) && upstream_call(u, finish, &r);
     if (ok) note_set(NOTE_COPIED, clock_wall_us(&clock_real));
     if (ok)
-        log_notice("replication", "%llu keys loaded in %lld ms", (unsigned long long)r.keys,
-                   (long long)(replication_now_ms() - begin_ms));
+        log_notice("replication", "%llu{keys} keys loaded in %lld{ms} ms",
+                   (unsigned long long)r.keys, (long long)(replication_now_ms() - begin_ms));
     atomic_store(&u->heard_ms, replication_now_ms());
     assert(atomic_load(&r.load.batches) == 0);
     rdb_in_free(&r.in);

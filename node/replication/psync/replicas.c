@@ -60,7 +60,7 @@ void replicas_forget(struct conn *c)
         backlog.used_ms = replication_now_ms();
         snapshot_trim();
         backlog_unlock();
-        log_notice("replication", "replica %s:%u is gone", r->host, r->port);
+        log_notice("replication", "replica %s{host}:%u{port} is gone", r->host, r->port);
         role_count_replicas();
     }
     c->part[CONN_PART(replication)] = NULL;
@@ -209,7 +209,7 @@ void replicas_run_sync(struct call *c)
     backlog_unlock();
     conn->session.reply_mode = REPLY_OFF; /* A reply would corrupt the replication stream. */
     conn->session.no_evict = true;
-    log_notice("replication", "replica %s:%u: %s", r->host, r->port,
+    log_notice("replication", "replica %s{host}:%u{port}: %s{kind}", r->host, r->port,
                partial ? "partial resync" : "full sync");
     if (!partial) replication_wake(1, WAKE_CONTROL);
     role_count_replicas();

@@ -169,9 +169,10 @@ static void on_end(bool whole)
 {
     uint64_t left_out = atomic_exchange(&snapshot.left_out, 0);
     if (left_out > 0)
-        log_warning("replication",
-                    "%llu keys of types that only Moon has were not sent: the replica is not Moon",
-                    (unsigned long long)left_out);
+        log_warning(
+            "replication",
+            "%llu{keys} keys of types that only Moon has were not sent: the replica is not Moon",
+            (unsigned long long)left_out);
     backlog_lock();
     assert(snapshot.runs && !snapshot.whole);
     snapshot.runs = false;

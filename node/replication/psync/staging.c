@@ -86,7 +86,7 @@ static enum rc build_key(struct shard *s, struct staged_key *k, struct rdb_in *i
     in->at += k->key.name.len;
     const uint8_t *end = in->at + k->value_len;
     if (!rdb_load_value(in, k->type, k->key.name, k->expire_ms, &r)) {
-        log_warning("replication", "a value of the primary is refused: %s", in->bad);
+        log_warning("replication", "a value of the primary is refused: %s{error}", in->bad);
         return in->rc;
     }
     in->at = end;

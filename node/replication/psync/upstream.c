@@ -243,7 +243,7 @@ static bool run_connection(struct upstream *u)
     bool ok = open_link(u) && authenticate(u) && introduce(u) && ask_psync(u, &full);
     if (u->failover && !upstream_call(u, end_failover, &ok)) return false;
     if (!ok || (full && !upstream_load(u)) || !upstream_call(u, link_up, NULL)) return false;
-    log_notice("replication", "following %s:%u after a %s", u->host, u->port,
+    log_notice("replication", "following %s{host}:%u{port} after a %s{kind}", u->host, u->port,
                full ? "full sync" : "partial resync");
     u->logged[0] = 0;
     upstream_stream(u);
@@ -261,8 +261,8 @@ void upstream_run(struct upstream *u)
         if (wait_ms > RETRY_MS_MAX) wait_ms = RETRY_MS_MAX;
         link_close(&u->link);
         if (upstream_goes_on(u) && strcmp(u->error, u->logged) != 0)
-            log_warning("replication", "primary %s:%u: %s; trying again", u->host, u->port,
-                        u->error);
+            log_warning("replication", "primary %s{host}:%u{port}: %s{error}; trying again",
+                        u->host, u->port, u->error);
         memcpy(u->logged, u->error, sizeof u->logged);
         u->error[0] = 0;
         if (!upstream_call(u, link_down, NULL)) return;

@@ -110,6 +110,38 @@ static void test_text_stays_one_line(void **state)
                    "r: a\\\\nforged:M line\\\\x1b\\[31m \"q\" \\\\ \\\\xff \xc3\xa4\n$");
 }
 
+static void log_with_fields(enum log_format format)
+{
+    start(LOG_NOTICE, format);
+    log_notice("r", "%u%% of %.*s{name}: %lld{keys} keys in %.1f{seconds} s%s{reason} {as is}", 5,
+               7, "a\"%s{b}cut", -3LL, 0.5, "");
+}
+
+static void test_fields(void **state)
+{
+    (void)state;
+    log_with_fields(LOG_TEXT);
+    assert_string_equal(strstr(read_log(path), "r: "),
+                        "r: 5% of a\"%s{b}: -3 keys in 0.5 s {as is}\n");
+    log_with_fields(LOG_JSON);
+    assert_string_equal(strstr(read_log(path), "\"event"),
+                        "\"event\":\"{}% of {name}: {keys} keys in {seconds} s{reason} {as is}\","
+                        "\"name\":\"a\\\"%s{b}\",\"keys\":-3,\"seconds\":0.5,"
+                        "\"msg\":\"5% of a\\\"%s{b}: -3 keys in 0.5 s {as is}\"}\n");
+    log_with_fields(LOG_LOGFMT);
+    assert_non_null(strstr(read_log(path), " keys=-3 seconds=0.5 msg="));
+}
+
+static void test_long_fields_leave_a_whole_line(void **state)
+{
+    static char long_text[5000];
+    (void)state;
+    memset(long_text, '\1', sizeof long_text - 1);
+    start(LOG_NOTICE, LOG_JSON);
+    log_notice("r", "%.500s{a} %.500s{b} %s{c} %u{d}", long_text, long_text, long_text, 1);
+    assert_matches(read_log(path), "^[^\n]*,\"a\":\"(\\\\u0001)+\",[^\n]*\"msg\":\"[^\"]+\"}\n$");
+}
+
 static void test_logfmt(void **state)
 {
     (void)state;
@@ -267,6 +299,8 @@ int main(void)
         cmocka_unit_test(test_levels_filter),
         cmocka_unit_test(test_text_stays_one_line),
         cmocka_unit_test(test_logfmt),
+        cmocka_unit_test(test_fields),
+        cmocka_unit_test(test_long_fields_leave_a_whole_line),
         cmocka_unit_test(test_json),
         cmocka_unit_test(test_long_messages_are_cut_not_torn),
         cmocka_unit_test(test_the_name_is_followed),

@@ -1,0 +1,356 @@
+/* node/admin/spans.c: the queue of spans, and the thread that posts them to an OpenTelemetry collector. See spans.h. */
+#include "node/admin/spans.h"
+
+#include <ctype.h>
+#include <inttypes.h>
+#include <pthread.h>
+#include <stdio.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "node/admin/info.h"
+#include "node/config/config.h"
+#include "shard/base/clock.h"
+#include "shard/base/log.h"
+#include "shard/base/num.h"
+#include "shard/base/rng.h"
+#include "shard/link/link.h"
+#include "shard/resp/fields.h"
+#include "shard/resp/to_json.h"
+#include "shard/rt/tls.h"
+#include "version.h"
+
+#define QUEUE_SPANS 2048u
+#define BATCH_SPANS 512u
+#define PAUSE_MS 200
+#define RETRY_PAUSE_MS_MAX 30000
+#define TIMEOUT_MS 10000
+
+struct spans_opts spans_opts;
+
+/* A ring. Workers append under the lock. The exporter reads the oldest spans without it, because their places are not reused
+ * until it advances `head`. */
+static struct {
+    pthread_mutex_t lock;
+    pthread_cond_t wake;
+    struct span *ring;
+    uint64_t head, tail, exported, dropped;
+    bool runs, stops;
+    pthread_t thread;
+} queue = {.lock = PTHREAD_MUTEX_INITIALIZER, .wake = PTHREAD_COND_INITIALIZER};
+
+void spans_add(const struct span *s)
+{
+    pthread_mutex_lock(&queue.lock);
+    if (queue.runs && queue.tail - queue.head < QUEUE_SPANS)
+        queue.ring[queue.tail++ % QUEUE_SPANS] = *s;
+    else
+        queue.dropped++;
+    pthread_mutex_unlock(&queue.lock);
+}
+
+void spans_info(struct info_writer *w, const struct info_sums *t)
+{
+    (void)t;
+    if (spans_opts.endpoint[0] == 0) return;
+    pthread_mutex_lock(&queue.lock);
+    uint64_t exported = queue.exported, dropped = queue.dropped, queued = queue.tail - queue.head;
+    pthread_mutex_unlock(&queue.lock);
+    info_u64(w, "otel_spans_exported", exported);
+    info_u64(w, "otel_spans_dropped", dropped);
+    info_u64(w, "otel_spans_queued", queued);
+}
+
+/* ---- settings */
+
+struct endpoint {
+    bool tls;
+    char host[256];
+    uint16_t port;
+    struct bytes authority, path;
+};
+
+static bool is_printable(struct bytes text, uint8_t lowest)
+{
+    for (size_t i = 0; i < text.len; i++)
+        if (text.data[i] < lowest || text.data[i] > '~') return false;
+    return true;
+}
+
+static bool parse_endpoint(struct bytes url, struct endpoint *e)
+{
+    e->tls = fields_skip(&url, "https://");
+    if ((!e->tls && !fields_skip(&url, "http://")) || !is_printable(url, '!')) return false;
+    e->authority = fields_cut(&url, '/');
+    e->path = url.len > 0 ? url : BYTES_LIT("v1/traces");
+    struct bytes rest = e->authority;
+    bool bracketed = fields_skip(&rest, "[");
+    struct bytes host = fields_cut(&rest, bracketed ? ']' : ':');
+    uint64_t port = e->tls ? 443 : 80;
+    if (bracketed && rest.len > 0 && !fields_skip(&rest, ":")) return false;
+    if (rest.len > 0 && (!num_parse_u64(rest, &port) || port == 0 || port > 65535)) return false;
+    if (host.len == 0 || host.len >= sizeof e->host || memchr(host.data, '@', host.len) != NULL)
+        return false;
+    (void)snprintf(e->host, sizeof e->host, "%.*s", (int)host.len, (const char *)host.data);
+    e->port = (uint16_t)port;
+    return true;
+}
+
+bool spans_check_endpoint(struct bytes text, const char **error_out)
+{
+    struct endpoint unused;
+    *error_out = "give the OTLP/HTTP address of a collector, as http://localhost:4318";
+    return text.len == 0 || parse_endpoint(text, &unused);
+}
+
+bool spans_check_headers(struct bytes text, const char **error_out)
+{
+    *error_out = "give pairs of name=value in printable ASCII, with commas between them";
+    if (!is_printable(text, ' ')) return false;
+    while (text.len > 0) {
+        struct bytes value = fields_cut(&text, ','), name = fields_cut(&value, '=');
+        if (name.len == 0 || value.len == 0 || !is_printable(name, '!')) return false;
+    }
+    return true;
+}
+
+/* ---- the body of a request. OTLP's JSON writes ids in hex and 64-bit integers as strings. */
+
+static void add_text(struct buf *out, const char *key, struct bytes value)
+{
+    if (value.len == 0) return;
+    buf_addf(out, "{\"key\":\"%s\",\"value\":{\"stringValue\":", key);
+    to_json_text(out, value);
+    buf_addf(out, "}},");
+}
+
+static void add_integer(struct buf *out, const char *key, uint64_t value)
+{
+    buf_addf(out, "{\"key\":\"%s\",\"value\":{\"intValue\":\"%" PRIu64 "\"}},", key, value);
+}
+
+/* Replaces the comma behind the last element of an array. */
+static void end_array(struct buf *out, const char *tail)
+{
+    out->len--;
+    buf_addf(out, "]%s", tail);
+}
+
+static void add_client(struct buf *out, const struct span *s)
+{
+    const char *colon = strrchr(s->client, ':');
+    uint64_t port;
+    if (colon == NULL) return;
+    struct bytes host = bytes_view(s->client, (size_t)(colon - s->client));
+    if (fields_skip(&host, "[")) host = fields_cut(&host, ']');
+    add_text(out, "client.address", host);
+    if (num_parse_u64(bytes_of(colon + 1), &port) && port > 0)
+        add_integer(out, "client.port", port);
+    add_text(out, "moon.client.name", bytes_of(s->client_name));
+}
+
+/* The ids follow from `salt` and the entry's id, so a batch that is sent twice has the same ones. */
+static void add_span(struct buf *out, const struct span *s, uint64_t salt)
+{
+    char name[64] = "", db[NUM_I64_TEXT_MAX];
+    struct rng ids;
+    for (size_t i = 0; s->command[i] != 0 && i + 1 < sizeof name; i++)
+        name[i] = (char)(s->command[i] == '|' ? ' ' : toupper((uint8_t)s->command[i]));
+    rng_seed(&ids, salt + s->slowlog_id);
+    uint64_t high = rng_next(&ids), low = rng_next(&ids);
+    buf_addf(out,
+             "{\"traceId\":\"%016" PRIx64 "%016" PRIx64 "\",\"spanId\":\"%016" PRIx64 "\","
+             "\"name\":\"%s\",\"kind\":2,\"startTimeUnixNano\":\"%" PRId64 "000\","
+             "\"endTimeUnixNano\":\"%" PRId64 "000\",\"attributes\":[",
+             high, low, rng_next(&ids), name, s->end_us - (int64_t)s->duration_us, s->end_us);
+    add_text(out, "db.system.name", BYTES_LIT("redis"));
+    add_text(out, "db.operation.name", bytes_of(name));
+    add_text(out, "db.namespace", bytes_view(db, num_format_u64(db, s->db)));
+    add_text(out, "moon.key", bytes_view(s->key, s->key_len));
+    add_client(out, s);
+    add_integer(out, "moon.arguments", s->argc - 1);
+    add_integer(out, "moon.shard", s->shard);
+    add_integer(out, "moon.slowlog.id", s->slowlog_id);
+    end_array(out, "},");
+}
+
+static void write_body(struct buf *out, uint64_t first, uint64_t count, uint64_t salt)
+{
+    char host[256] = "", instance[300];
+    (void)gethostname(host, sizeof host - 1);
+    config_lock();
+    (void)snprintf(instance, sizeof instance, "%s:%u", host, config.port);
+    config_unlock();
+    buf_addf(out, "{\"resourceSpans\":[{\"resource\":{\"attributes\":[");
+    add_text(out, "service.name", bytes_of(spans_opts.service));
+    add_text(out, "service.version", BYTES_LIT(MOON_VERSION));
+    add_text(out, "service.instance.id", bytes_of(instance));
+    add_text(out, "host.name", bytes_of(host));
+    end_array(out, "},\"scopeSpans\":[{\"scope\":{\"name\":\"moon.slowlog\"},\"spans\":[");
+    for (uint64_t i = first; i < first + count; i++)
+        add_span(out, &queue.ring[i % QUEUE_SPANS], salt);
+    end_array(out, "}]}]}");
+}
+
+/* ---- HTTP */
+
+static void write_request(struct buf *out, const struct endpoint *e, struct bytes body)
+{
+    buf_addf(out,
+             "POST /%.*s HTTP/1.1\r\nHost: %.*s\r\nContent-Type: application/json\r\n"
+             "Content-Length: %zu\r\nConnection: close\r\nUser-Agent: moon/" MOON_VERSION "\r\n",
+             (int)e->path.len, (const char *)e->path.data, (int)e->authority.len,
+             (const char *)e->authority.data, body.len);
+    for (struct bytes rest = bytes_of(spans_opts.headers); rest.len > 0;) {
+        struct bytes value = fields_cut(&rest, ','), name = fields_cut(&value, '=');
+        buf_addf(out, "%.*s: %.*s\r\n", (int)name.len, (const char *)name.data, (int)value.len,
+                 (const char *)value.data);
+    }
+    buf_addf(out, "\r\n");
+    buf_add_bytes(out, body);
+}
+
+#define WHY_BYTES 256
+
+static bool secure(struct link *l, const struct endpoint *e, char why[static WHY_BYTES])
+{
+    const struct tls_files files = {.ca_file = spans_opts.ca_file,
+                                    .ca_dir = spans_opts.ca_file[0] == 0 ? "/etc/ssl/certs" : NULL};
+    struct tls_context *context = NULL;
+    bool ok = tls_dialer_new(&files, &(struct tls_clients){.protocols = NULL}, &context, why,
+                             WHY_BYTES) == RC_OK &&
+              link_secure(l, context, e->host);
+    tls_context_free(context);
+    return ok;
+}
+
+/* Only the status is read, as in "HTTP/1.1 200". Returns 0 if none came. */
+static uint64_t read_status(struct link *l)
+{
+    uint64_t status;
+    for (int waits = 0; l->in.len < 12; waits++)
+        if (waits == TIMEOUT_MS / 100 || !link_receive(l, 100)) return 0;
+    bool is_http = memcmp(l->in.data, "HTTP/1.", 7) == 0;
+    if (is_http && num_parse_u64(bytes_view(l->in.data + 9, 3), &status)) return status;
+    l->error = "the answer is not HTTP/1.1 (OTLP/HTTP is usually on port 4318)";
+    return 0;
+}
+
+/* Returns the HTTP status, or 0 if there is none. `why` describes the outcome in either case. */
+static uint64_t post(const struct endpoint *e, struct bytes body, char why[static WHY_BYTES])
+{
+    struct link l;
+    uint64_t status = 0;
+    link_init(&l, TIMEOUT_MS);
+    (void)snprintf(why, WHY_BYTES, "no answer in time");
+    if (link_connect(&l, e->host, e->port) && (!e->tls || secure(&l, e, why))) {
+        write_request(&l.out, e, body);
+        if (link_send(&l)) status = read_status(&l);
+    }
+    if (status != 0)
+        (void)snprintf(why, WHY_BYTES, "HTTP status %" PRIu64, status);
+    else if (l.error != NULL)
+        (void)snprintf(why, WHY_BYTES, "%s", l.error);
+    link_close(&l);
+    return status;
+}
+
+/* ---- the exporter thread */
+
+struct exporter {
+    struct endpoint endpoint;
+    uint64_t salt;
+    int64_t pause_ms;
+    bool failing; /* Only changes of this are logged. */
+};
+
+/* OTLP asks for a retry after a lost connection and after these statuses. Any other refusal drops the batch. */
+static bool is_retried(uint64_t status)
+{
+    return status == 0 || status == 429 || (status >= 502 && status <= 504);
+}
+
+static void export_batch(struct exporter *x, uint64_t first, uint64_t count)
+{
+    char why[WHY_BYTES];
+    struct buf body;
+    buf_init(&body, MEM_NODE);
+    write_body(&body, first, count, x->salt);
+    uint64_t status = post(&x->endpoint, buf_bytes(&body), why);
+    buf_free(&body);
+    bool taken = status >= 200 && status < 300;
+    if (taken && x->failing) log_notice("otel", "the collector takes spans again");
+    if (!taken && !x->failing)
+        log_warning("otel", "spans cannot be sent to %s{endpoint}: %s{reason}. Check otel-endpoint",
+                    spans_opts.endpoint, why);
+    x->failing = !taken;
+    if (is_retried(status)) {
+        x->pause_ms = 2 * x->pause_ms + PAUSE_MS;
+        if (x->pause_ms > RETRY_PAUSE_MS_MAX) x->pause_ms = RETRY_PAUSE_MS_MAX;
+        return;
+    }
+    x->pause_ms = count == BATCH_SPANS ? 0 : PAUSE_MS;
+    pthread_mutex_lock(&queue.lock);
+    queue.head += count;
+    *(taken ? &queue.exported : &queue.dropped) += count;
+    pthread_mutex_unlock(&queue.lock);
+}
+
+/* Sleeps, then returns how many spans wait, or -1 if the node stops. Workers never wake this thread: that would cost them a
+ * system call. */
+static int64_t pause_and_count(int64_t ms)
+{
+    uint64_t until_ns = clock_mono_ns(&clock_real) + (uint64_t)ms * 1000000;
+    const struct timespec until = {(time_t)(until_ns / 1000000000), (long)(until_ns % 1000000000)};
+    pthread_mutex_lock(&queue.lock);
+    if (!queue.stops)
+        (void)pthread_cond_clockwait(&queue.wake, &queue.lock, CLOCK_MONOTONIC, &until);
+    int64_t count = queue.stops ? -1 : (int64_t)(queue.tail - queue.head);
+    pthread_mutex_unlock(&queue.lock);
+    return count;
+}
+
+static void *run_exporter(void *unused)
+{
+    struct exporter x = {.pause_ms = PAUSE_MS};
+    log_set_thread("otel");
+    rng_secret(&x.salt, sizeof x.salt);
+    (void)parse_endpoint(bytes_of(spans_opts.endpoint), &x.endpoint);
+    for (int64_t count; (count = pause_and_count(x.pause_ms)) >= 0;) {
+        if (count == 0)
+            x.pause_ms = PAUSE_MS;
+        else
+            export_batch(&x, queue.head, count < BATCH_SPANS ? (uint64_t)count : BATCH_SPANS);
+    }
+    return unused;
+}
+
+static void set_running(bool runs)
+{
+    pthread_mutex_lock(&queue.lock);
+    queue.runs = runs;
+    queue.stops = !runs;
+    pthread_cond_signal(&queue.wake);
+    pthread_mutex_unlock(&queue.lock);
+}
+
+void spans_start(void)
+{
+    if (spans_opts.endpoint[0] == 0) return;
+    queue.ring = mem_alloc(MEM_NODE, QUEUE_SPANS * sizeof *queue.ring);
+    set_running(true);
+    int error = pthread_create(&queue.thread, NULL, run_exporter, NULL);
+    if (error == 0) return;
+    set_running(false);
+    mem_free(MEM_NODE, queue.ring, QUEUE_SPANS * sizeof *queue.ring);
+    log_warning("otel", "no spans are exported: the thread did not start: %s{error}",
+                strerror(error));
+}
+
+void spans_stop(void)
+{
+    if (!queue.runs) return;
+    set_running(false);
+    (void)pthread_join(queue.thread, NULL);
+    mem_free(MEM_NODE, queue.ring, QUEUE_SPANS * sizeof *queue.ring);
+}
