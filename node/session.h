@@ -34,6 +34,7 @@ struct session {
     uint8_t access;     /* Bits of enum exec_access. */
     bool no_evict;
     bool readonly;        /* Set by READONLY: a replica may answer reads. */
+    bool wants_proxy;     /* Set by CLIENT CAPA proxy: serve it as under `cluster-mode proxy`. */
     bool takes_redirects; /* Set by CLIENT CAPA redirect. */
     uint8_t reply_mode;   /* An enum reply_mode. */
     /* Set by CLIENT SETNAME, or NULL. The session owns it (MEM_CONN, strlen + 1 bytes). */

@@ -193,8 +193,10 @@ static void run_no_touch(struct call *c)
 /* Records the client's capabilities. Unknown ones are ignored, for forward compatibility. */
 static void run_capa(struct call *c)
 {
-    for (uint32_t i = 2; i < c->argc; i++)
+    for (uint32_t i = 2; i < c->argc; i++) {
         if (bytes_is(c->argv[i], "redirect")) call_conn(c)->session.takes_redirects = true;
+        if (bytes_is(c->argv[i], "proxy")) call_conn(c)->session.wants_proxy = true;
+    }
     reply_ok(c->reply);
 }
 

@@ -230,7 +230,7 @@ static void start_change(struct exchange *x, struct child *c, const struct actio
     } else if (error != 0) {
         (void)http__refuse(x, 503, "The node cannot start a thread: %s.", strerror(error));
     } else {
-        log_notice("admin", "user %s at %s has started the operation \"%s\"",
+        log_notice("admin", "user %s at %s{peer} has started the operation \"%s{name}\"",
                    x->who.kind == HTTP_PASSWORD ? x->who.user : "default", x->stream->peer,
                    a->name);
         http__respond_json(x);

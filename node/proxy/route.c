@@ -224,7 +224,8 @@ static bool is_proxied(const struct conn *c, const struct request *rq)
     if (proxy__of(c) != NULL && proxy__of(c)->watch.slot != NO_SLOT) return true;
     bool by_port = (proxy__of(c) != NULL && proxy__of(c)->on_proxy_port) || scope__forwards(c, rq);
     /* A client in a workspace cannot compute the slots of its keys. */
-    return (by_port || cluster_opts.mode == CLUSTER_MODE_PROXY || workspace_is_bound(c)) &&
+    return (by_port || c->session.wants_proxy || cluster_opts.mode == CLUSTER_MODE_PROXY ||
+            workspace_is_bound(c)) &&
            !c->session.readonly && c->session.user != ACL_NODE && multi_watched(c) == 0;
 }
 
