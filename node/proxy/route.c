@@ -295,7 +295,7 @@ bool proxy_admit(struct conn *c, struct request *rq)
 {
     bool direct = cluster_opts.mode == CLUSTER_MODE_REDIRECT && proxy__of(c) == NULL &&
                   !workspace_is_bound(c) && rq->spec->keys.first > 0 &&
-                  !(c->flags & CONN_ADMIN_PORT);
+                  !(c->flags & CONN_ADMIN_PORT) && !c->session.wants_proxy;
     if (!direct && catalog_takes(c, rq)) return admit_definition(c, rq);
     if (!direct && !may_follow_definitions(c, rq)) return false;
     enum proxy_verdict verdict = direct ? PROXY_LOCAL : proxy__route(c, rq);
