@@ -346,7 +346,7 @@ static const struct cmd_spec rows[] = {
     {.name = "FT._LIST", .run = search__run_list, .arity = 1, .flags = CMD_READONLY, .spread = SPREAD_FIRST, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH, .workspace = IN_WS_SCOPED,
      .complexity = "O(N), N the indexes", .summary = "Returns the names of all indexes of this database.", .syntax = ""},
     {.name = "FT.AGGREGATE", .run_conn = search__run_aggregate, .arity = -3, ASKS, .preset = PRESET_SEARCH, .txn = IN_TXN_INDEX,
-     .complexity = "O(N), N the documents that match", .summary = "Finds documents and makes rows of them: groups, sums, expressions.",
+     .complexity = "O(N), N the documents that match", .summary = "Finds documents, and groups, sorts and transforms them as rows.",
      .syntax = "index-name query [LOAD count field [field ...]] [GROUPBY count property [property ...]] [REDUCE function count argument [argument ...] [AS name]] "
                "[SORTBY count property [property ...] [MAX count]] [APPLY expression AS name] [FILTER expression] [LIMIT offset count] "
                "[WITHCURSOR [COUNT count] [MAXIDLE milliseconds]] [PARAMS count name value [name value ...]] [DIALECT dialect]"},
@@ -357,7 +357,7 @@ static const struct cmd_spec rows[] = {
     {.name = "FT.ALIASLIST", .run = search__run_alias_list, .arity = 2, .flags = CMD_READONLY, .spread = SPREAD_FIRST, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH,
      .complexity = "O(N), N the aliases", .summary = "Returns the other names of an index.", .syntax = "index-name"},
     {.name = "FT.ALIASUPDATE", .run = search__run_alias_update, .arity = 3, CHANGES, .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .workspace = IN_WS_ALL, .proxy = VIA_CATALOG,
-     .complexity = "O(1)", .summary = "Gives an index another name, which may have been that of another one.", .syntax = "alias index-name"},
+     .complexity = "O(1)", .summary = "Points an alias to an index, even if it belonged to another.", .syntax = "alias index-name"},
     {.name = "FT.ALTER", .run = search__run_alter, .arity = -5, CHANGES, .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .proxy = VIA_CATALOG,
      .complexity = "O(N), N the keys of the database, in the background", .summary = "Adds fields to an index.",
      .syntax = "index-name [SKIPINITIALSCAN] SCHEMA ADD field options [field options ...]"},
@@ -366,11 +366,11 @@ static const struct cmd_spec rows[] = {
      .syntax = "index-name prefix query THRESHOLD distance [FALLBACK KNN k] [FILTER query] [RETURN count field [field ...]] [LIMIT offset count] "
                "PARAMS count name value [name value ...]"},
     {.name = "FT.COMPACT", .run_conn = search__run_compact, .arity = 2, ASKS, .preset = PRESET_SEARCH,
-     .complexity = "O(N), N the documents that wait", .summary = "Finishes the background work of an index: reading keys, linking vectors, clearing away what was removed.", .syntax = "index-name"},
+     .complexity = "O(N), N the documents that wait", .summary = "Finishes the background work of an index: scanning keys, linking vectors and freeing deleted documents.", .syntax = "index-name"},
     {.name = "FT.CONFIG", .run_conn = search__run_config, .arity = -3, .flags = CMD_ADMIN, .spread = SPREAD_CONN, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .workspace = IN_WS_REFUSED,
      .complexity = "O(1)", .summary = "Returns or changes settings of searches, until the node stops.", .syntax = "<GET option | HELP option | SET option value>"},
     {.name = "FT.CREATE", .run = search__run_create, .arity = -5, CHANGES, .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .proxy = VIA_CATALOG,
-     .complexity = "O(N), N the keys of the database, in the background", .summary = "Makes an index over hashes.",
+     .complexity = "O(N), N the keys of the database, in the background", .summary = "Creates an index over hashes or JSON documents.",
      .syntax = "index-name [ON <HASH | JSON>] [PREFIX count prefix [prefix ...]] [LANGUAGE language] [STOPWORDS count [word ...]] [SKIPINITIALSCAN] [TEMPORAL RETAIN milliseconds] "
                "SCHEMA field [AS name] <TEXT | TAG | NUMERIC | GEO | GEOSHAPE | SPARSE | VECTOR algorithm count option [option ...]> [SORTABLE] [NOINDEX] [field ...]"},
     {.name = "FT.CURSOR", .run_conn = search__run_cursor, .arity = -4, ASKS, .preset = PRESET_SEARCH, .workspace = IN_WS_SECOND,
@@ -397,7 +397,7 @@ static const struct cmd_spec rows[] = {
                "[LOAD <count field [field ...] | *>] [GROUPBY count property [property ...]] [REDUCE function count argument [argument ...] [AS name]] "
                "[APPLY expression AS name] [SORTBY count property [property ...]] [LIMIT offset count] [PARAMS count name value [name value ...]]"},
     {.name = "FT.INFO", .run_conn = search__run_info, .arity = -2, ASKS, .preset = PRESET_SEARCH, .txn = IN_TXN_INDEX,
-     .complexity = "O(1)", .summary = "Tells how an index is made and what is in it.", .syntax = "index-name [LOCAL]"},
+     .complexity = "O(1)", .summary = "Returns the definition and the statistics of an index.", .syntax = "index-name [LOCAL]"},
     {.name = "FT.NAVIGATE", .run_conn = search__run_navigate, .arity = -5, ASKS, .preset = PRESET_SEARCH,
      .complexity = "O(log N + L), N the documents, L the links followed", .summary = "Finds the nearest documents and those that they link to.",
      .syntax = "index-name query [GRAPH key | LINKS field] [HOPS hops] [HOP_PENALTY penalty] [FILTER query] [RETURN count field [field ...]] [LIMIT offset count] "

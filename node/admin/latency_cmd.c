@@ -165,7 +165,7 @@ void latencystats_info(struct info_writer *w, const struct info_sums *t)
 
 // clang-format off
 static const struct cmd_spec subs[] = {
-    {.name = "DOCTOR", .run_conn = latency_run_doctor, .arity = 2, SUB, READS, .preset = PRESET_ADMIN, .summary = "Tells what the latency monitor has seen.", .syntax = ""},
+    {.name = "DOCTOR", .run_conn = latency_run_doctor, .arity = 2, SUB, READS, .preset = PRESET_ADMIN, .summary = "Reports the latency monitor's findings.", .syntax = ""},
     {.name = "GRAPH", .run_conn = latency_run_graph, .arity = 3, SUB, READS, .preset = PRESET_ADMIN, .summary = "Draws the samples of a latency event.", .syntax = "event"},
     {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "2.8.13", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
     {.name = "HISTOGRAM", .run_conn = run_histogram, .arity = -2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE, .group = "server", .since = "7.0.0", READS, .preset = PRESET_ADMIN,

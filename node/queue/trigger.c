@@ -314,7 +314,7 @@ void queue_run_trigger(struct exec *x)
 static const struct cmd_spec subs[] = {
     {.name = "TRIGGER", .run = queue_run_trigger, .arity = -4, .flags = CMD_WRITE | CMD_DENYOOM, .key_flags = KEY_RW | KEY_UPDATE,
      .keys = {2, 2, 1}, .spread = SPREAD_KEY, .acl = ACL_STREAM, .group = "queue", .since = "1.0.0", .preset = PRESET_DATA, .txn = IN_TXN_REFUSED, .secrets = {.from = 5, .command = true},
-     .complexity = "O(1)", .summary = "Sets a trigger that publishes a message or runs a command after pushes.",
+     .complexity = "O(1)", .summary = "Sets a message to publish, or a command to run, after pushes.",
      .syntax = "key <message | CMD count arg [arg ...]> [DEBOUNCE milliseconds]"},
     {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .acl = ACL_STREAM, .spread = SPREAD_CONN, .group = "queue", .since = "1.0.0", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT,
      .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
