@@ -4,7 +4,7 @@ import os
 import redis
 from playwright.sync_api import expect
 
-from moonlib.admin import start_with_admin
+from moonlib.admin import Admin, start_with_admin
 from moonlib.packages import node_modules
 
 WAIT_MS = 100_000  # bounds a hang
@@ -12,9 +12,10 @@ expect.set_options(timeout=WAIT_MS)
 
 
 def attach(node):
-    """Adds `db`, a client, and `url`, that of the admin port."""
+    """Adds `db`, a client, and `admin` and `url` for the admin port."""
     node.db = redis.Redis("127.0.0.1", node.port, client_name="shop", socket_timeout=100)
-    node.url = f"http://127.0.0.1:{node.db.info()['admin_port']}"
+    node.admin = Admin(node.db.info()["admin_port"])
+    node.url = f"http://127.0.0.1:{node.admin.port}"
     return node
 
 

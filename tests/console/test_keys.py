@@ -43,7 +43,7 @@ def test_json_keeps_its_digits_and_a_concurrent_write_is_not_lost(ui, db):
 def test_a_document_is_created_and_edited_by_path(ui, db):
     ui.open("browser?match=new")
     ui.click("New key")
-    ui.click("ReJSON-RL", ui.dialog)
+    ui.click("json", ui.dialog)
     ui.submit("Create", {"Name": "new:document", "Value": '{"id":12345678901234567890,"a":[1]}'})
     expect(ui.main.get_by_label("Value")).to_have_value('{\n  "id": 12345678901234567890,\n  "a": [\n    1\n  ]\n}')
     ui.fill("Path", "$.a[0]")

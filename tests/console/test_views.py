@@ -4,15 +4,13 @@ import urllib.request
 import pytest
 from playwright.sync_api import expect
 
-from driver import attach, start_node
-from moonlib.cluster import start_cluster
+from driver import start_node
 from moonlib.packages import CONSOLE, run_example
-from moonlib.server import free_port
 from moonlib.together import until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
-VIEWS = {"overview": "XADD", "cluster": "not in a cluster", "browser?key=orders": "shipping", "search": "of the variance",
+VIEWS = {"overview": "XADD", "cluster": "not in a cluster", "browser?key=orders": "shipping", "search": "Vector map", "backups": "keeps no WAL",
          "memory": "product:*", "activity": "shop", "settings": "appendfsync", "help": "ACL SETUSER",
          "queues": "No queue found", "history": "No history is kept", "changes": "appendonly yes", "transactions": "No transaction is open",
          "workspaces": "No workspace found"}
@@ -26,7 +24,7 @@ def test_overview_is_small_and_live(ui, db):
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     total = sum(len(opener.open(urllib.request.Request(f"{ui.node.url}/ui/{file}", headers={"Accept-Encoding": "br"})).read()) for file in files)
     print(f"first view: {first / 1024:.0f} KiB, figures after {ready:.0f} ms; all files: {total / 1024:.0f} KiB")
-    assert 0 < first <= 180 * 1024 and total <= 600 * 1024
+    assert 0 < first < 150 * 1024 and total <= 600 * 1024
     db.set("one more", 1)
     ui.sees(f"{db.dbsize():,}", card="Keys")
     until(lambda: db.get("one more") and "p99" in ui.card("Latency").inner_text(), pause=0.3)
@@ -91,17 +89,15 @@ def test_search(ui, db):
     ui.open("search")
     ui.sees("2,000 of 2,000", card="Vector map")
     ui.click("Similar")
-    expect(ui.card("Nearest neighbours").get_by_role("link")).to_have_count(10)
+    expect(ui.card("Vector").get_by_role("link")).to_have_count(10)
     ui.main.evaluate("main => main.scrollTo(0, 0)")
     ui.audit("search")
     db.hset("product:7", "title", "Orrery")
     ui.main.get_by_label("Query").fill("orrery")
     ui.click("Search")
-    ui.sees("1 of 1 ", card="Vector map")
-    ui.main.locator("canvas").click(position={"x": 5, "y": 5})
-    ui.sees("Click a point")
-    ui.main.locator("canvas").click()
-    ui.sees("product:7Orrery0.000", card="Nearest neighbours")
+    ui.sees("Orreryproduct:7", card="Words")
+    ui.click("Table")
+    ui.sees("1–1 of 1", card="Documents")
     db.hset("doc:1", "title", "Hello")
     ui.click("New index")
     ui.submit("Create", {"Name": "second"})
@@ -117,7 +113,7 @@ def test_graph(ui, db):
     ui.click("Saturn")
     ui.sees("← ORBITSTitan", card="Node")
     ui.audit("graph")
-    ui.click("Neighbours")
+    ui.click("Only its neighbours")
     ui.sees("9 nodes · 8 edges")
     ui.fill("Cypher query", "CREATE (n:Comet {name: '<i>Halley'}) RETURN n")
     ui.click("Run")
@@ -166,7 +162,11 @@ def test_settings_users_and_help(ui, db):
     ui.submit("Apply", {"maxmemory": "much"}, refused="maxmemory")
     ui.submit("Apply", {"maxmemory": " 1GB "})
     assert db.info()["maxmemory"] == 2**30
+    ui.sees("1 GiB0", card="Settings")
     ui.audit("settings")
+    ui.fill("Filter settings", "")
+    ui.click("Without effect")
+    expect(ui.main.get_by_role("row", name="activerehashing")).to_contain_text("no effect")
     ui.click("Users")
     ui.click("New user")
     ui.submit("Save", {"Name": "reports", "Password": "two words"})
@@ -188,7 +188,7 @@ def test_login(ui):
         expect(ui.main.get_by_role("alert")).to_be_visible()
         ui.audit("login")
         ui.log_in("", "sesame")
-        ui.sees("Connected")
+        ui.sees("Healthy")
         for address, text in VIEWS.items():
             ui.open(address)
             ui.sees(text)
@@ -199,7 +199,8 @@ def test_login(ui):
 
         ui.click("Log out", ui.page)
         ui.log_in("reader", "pw")
-        ui.sees("No live figures")
+        ui.open("overview")
+        ui.sees("may not see the figures")
         ui.open("browser?key=visits")
         ui.click("Save")
         ui.sees("NOPERM")
@@ -212,32 +213,9 @@ def test_login(ui):
 def test_the_console_reconnects_after_a_restart(ui):
     with start_node() as ui.node:
         ui.open("overview")
-        ui.sees("Connected")
+        ui.sees("Healthy")
     ui.sees("Disconnected")
     with start_node("--admin-port", ui.node.url.rpartition(":")[2]) as again:
         ui.sees(f"primary on port {again.port}")
         ui.page.close()
     ui.problems = [problem for problem in ui.problems if "Failed to load resource" not in problem]
-
-
-def test_cluster(ui):
-    with start_cluster(primaries=3) as cluster:
-        first, second, third = cluster.nodes
-        ui.node = attach(cluster.add(primary=first, args=["--admin-port", free_port()]).server)
-        ui.open("cluster")
-        ui.sees("4 of 4", card="Nodes online")
-        ui.sees("16,384of", card="Slots served")
-        ui.sees("replica · this node", card="Nodes")
-        ui.card("Slots").get_by_role("img").hover()
-        ui.sees(f": 127.0.0.1:{second.port}", card="Slots")
-        ui.audit("cluster")
-        ui.open("browser?key=a")
-        ui.sees(f"Slot 15495 is served by 127.0.0.1:{third.port}")
-        first.call("RPUSH", "b", "replicated")
-        until(ui.node.db.dbsize)
-        ui.open("browser?key=b")
-        ui.sees("replicated")
-        ui.open("cluster")
-        third.kill()
-        ui.sees("3 of 4", card="Nodes online")
-        ui.page.close()

@@ -12,13 +12,28 @@ export interface Session {
 
 export const session = new Store<Session | undefined>(undefined);
 export const database = new Store(0);
-/** A replica in a cluster serves its keys only after READONLY. */
-export const isClusterReplica = new Store(false);
 
-export async function request<T>(method: string, path: string, body?: object): Promise<T> {
+/** A browser has six connections to a host. The event stream takes one, and one stays free for the health check. */
+const REQUESTS_AT_ONCE = 4;
+const queue: (() => void)[] = [];
+let running = 0;
+
+export async function request<T>(method: string, path: string, body?: object, signal?: AbortSignal): Promise<T> {
+  if (running < REQUESTS_AT_ONCE) running++;
+  else await new Promise<void>((resolve) => queue.push(resolve));
+  try {
+    return await requestAtOnce<T>(method, path, body, signal);
+  } finally {
+    const next = queue.shift();
+    if (next) next();
+    else running--;
+  }
+}
+
+export async function requestAtOnce<T>(method: string, path: string, body?: object, signal?: AbortSignal): Promise<T> {
   const content = body && { headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) };
-  const response = await fetch(`${API}/${path}`, { method, ...content }).catch(() => {
-    throw new Error("The node does not answer. Check that it is running.");
+  const response = await fetch(`${API}/${path}`, { method, signal, ...content }).catch(() => {
+    throw new Error(signal?.aborted ? "It did not answer in time." : "The node does not answer. Check that it is running.");
   });
   if (response.ok) return (await response.json()) as T;
   if (response.status === 401) session.set({ user: null, logged_in: false });
@@ -28,17 +43,17 @@ export async function request<T>(method: string, path: string, body?: object): P
 
 export const refreshSession = () => request<Session>("GET", "session").then(session.set);
 
-/** Runs commands in order on one connection. Errors come back as replies. */
-export async function batch(commands: Command[]): Promise<Reply[]> {
+/**
+ * Runs commands in order on one connection. Errors come back as replies. In a cluster they cover the keys of all nodes, unless
+ * `node` has the id of the member that they are about; an empty id is the node that serves the console.
+ */
+export async function batch(commands: Command[], { node, signal }: { node?: string; signal?: AbortSignal } = {}): Promise<Reply[]> {
   if (!commands.length) return [];
-  const setup = isClusterReplica.get() ? [["READONLY"]] : [];
-  const { replies } = await request<{ replies: Reply[] }>("POST", "batch", { commands: [...setup, ...commands], db: database.get() });
-  return replies.slice(setup.length);
+  const scope = node === undefined ? "cluster" : node || undefined;
+  return (await request<{ replies: Reply[] }>("POST", "batch", { commands, db: database.get(), scope }, signal)).replies;
 }
 
 function explain(error: string): string {
-  const [code, slot, address] = error.split(" ");
-  if (code === "MOVED" || code === "ASK") return `Slot ${slot} is served by ${address}. Open the console of that node.`;
   const unknown = /^ERR unknown command '([^']+)'/.exec(error);
   return unknown ? `This version of Moon does not have ${unknown[1]} yet.` : error;
 }

@@ -15,7 +15,13 @@ export function toRaw(bytes: Bytes): string {
   return NOT_ASCII.test(bytes) ? Array.from(encoder.encode(bytes), (byte) => String.fromCharCode(byte)).join("") : bytes;
 }
 
-export const toArray = (raw: string) => Uint8Array.from(raw, (char) => char.charCodeAt(0));
+export function toArray(raw: string) {
+  const array = new Uint8Array(raw.length);
+  for (let i = 0; i < raw.length; i++) array[i] = raw.charCodeAt(i);
+  return array;
+}
+
+export const fromArray = (array: Uint8Array) => fromRaw(Array.from(array, (byte) => String.fromCharCode(byte)).join(""));
 
 export function fromRaw(raw: string): Bytes {
   if (!NOT_ASCII.test(raw)) return raw;

@@ -7,6 +7,8 @@ export interface CommandDoc {
   summary: string;
   group: string;
   syntax: string;
+  /** The arguments that stand at fixed places, before any option. */
+  leading: { name: string; isKey: boolean; repeats: boolean }[];
   /** The first word that may be a secret (0: none), and the names from there on whose values are not. */
   secretsFrom: number;
   plainNames: string[];
@@ -22,6 +24,16 @@ function syntaxOf(argument: Reply): string {
   return flagged("optional") ? `[${syntax}]` : syntax;
 }
 
+function leadingOf(args: Reply[]): CommandDoc["leading"] {
+  const all = args.map(record);
+  const end = all.findIndex(({ token, flags, arguments: parts }) => token || parts || list(flags).map(text).includes("optional"));
+  return all.slice(0, end < 0 ? undefined : end).map(({ name, type, flags }) => ({
+    name: text(name),
+    isKey: text(type) === "key",
+    repeats: list(flags).map(text).includes("multiple"),
+  }));
+}
+
 function flatten(docs: Reply): CommandDoc[] {
   return pairs(docs).flatMap(([name, doc]) => {
     const { summary, group, subcommands, arguments: args, secrets_from, plain_names } = record(doc);
@@ -31,6 +43,7 @@ function flatten(docs: Reply): CommandDoc[] {
       summary: text(summary),
       group: text(group),
       syntax: list(args).map(syntaxOf).join(" "),
+      leading: leadingOf(list(args)),
       secretsFrom: Number(secrets_from ?? 1),
       plainNames: list(plain_names).map(text),
     };

@@ -49,6 +49,13 @@ export function useQuery<T>(load: (signal: AbortSignal) => Promise<T>, inputs: u
   return { data: current?.data, error: current?.error, loading: current?.round !== round, reload };
 }
 
+/** The newest data that a query has had, so that a view does not flicker while its inputs change. */
+export function useKept<T>(query: Query<T>): Query<T> {
+  const [kept, setKept] = useState(query.data);
+  if (query.data !== undefined && query.data !== kept) setKept(query.data);
+  return { ...query, data: query.data ?? kept };
+}
+
 /** The size of the element that gets the ref. */
 export function useSize<E extends Element>() {
   const ref = useRef<E>(null);

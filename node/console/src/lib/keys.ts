@@ -36,6 +36,9 @@ export interface Folder {
   size: number;
 }
 
+/** A folder with fewer keys in a sample says too little about the whole to be scaled. */
+export const SCALED_MIN = 5;
+
 export function buildTree(keys: Iterable<string>, sizeOf: (key: string) => number = () => 0): Folder {
   const empty = (prefix: string): Folder => ({ prefix, folders: new Map(), keys: [], count: 0, size: 0 });
   const root = empty("");

@@ -1,5 +1,5 @@
 // The node's event stream: a sample of its counters and INFO every second.
-import { API, call, isClusterReplica, refreshSession } from "./api";
+import { API, call, refreshSession } from "./api";
 import { messageOf } from "./format";
 import { lines, type Reply } from "./reply";
 import { Store } from "./store";
@@ -52,15 +52,14 @@ function addSample(event: MessageEvent<string>) {
   const { info: infoText, ...sample } = JSON.parse(event.data) as Sample & { info: string };
   const info = parseInfo(infoText);
   const earlier = live.get().samples.filter(({ time }) => time < sample.time);
-  isClusterReplica.set(info.cluster_enabled === "1" && info.role === "slave");
   update({ state: "connected", samples: [...earlier.slice(-SAMPLES_MAX), sample], info, previous: live.get().info });
 }
 
 /** EventSource does not tell why it failed, so ask. A login that has ended shows the form again. */
 async function diagnose(): Promise<Live["state"]> {
   const error = await refreshSession()
-    .then(() => call("INFO", "server"))
-    .then(() => "", messageOf);
+    .then(() => call("INFO", "memory"))
+    .then((reply) => (parseInfo(reply).used_memory ? "" : "NOPERM in a workspace"), messageOf);
   return error.startsWith("NOPERM") ? "refused" : "disconnected";
 }
 

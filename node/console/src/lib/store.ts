@@ -18,7 +18,10 @@ export class Store<T> {
   };
 }
 
-export const useStore = <T>(store: Store<T>): T => useSyncExternalStore(store.subscribe, store.get);
+/** With `part`, which must return a plain value, the component is drawn again only when that value changes. */
+export function useStore<T, P = T>(store: Store<T>, part?: (value: T) => P): P {
+  return useSyncExternalStore(store.subscribe, () => (part ? part(store.get()) : (store.get() as unknown as P)));
+}
 
 /** A store that survives a reload, where the browser allows local storage. */
 export function persisted<T>(name: string, initial: T): Store<T> {

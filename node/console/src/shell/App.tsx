@@ -1,6 +1,7 @@
 // The frame around all views.
 import { Component, Fragment, type ReactNode, Suspense, useEffect } from "react";
-import { database, isClusterReplica, refreshSession, session } from "../lib/api";
+import { database, refreshSession, session } from "../lib/api";
+import { cluster, followCluster } from "../lib/cluster";
 import { messageOf } from "../lib/format";
 import { useQuery } from "../lib/hooks";
 import { followEvents } from "../lib/live";
@@ -9,8 +10,10 @@ import { useStore } from "../lib/store";
 import { Empty, Icon, Loaded, Spinner } from "../ui/basics";
 import { Overlays } from "../ui/dialogs";
 import { Brand, Header } from "./Header";
+import { HealthBanner } from "./Health";
 import { LoginForm } from "./LoginForm";
 import { listenForPalette } from "./Palette";
+import { Tour } from "./Tour";
 import { VIEWS } from "./views";
 
 export function App() {
@@ -37,9 +40,11 @@ export function App() {
 function Frame() {
   const { view: id } = useStore(route);
   // A view starts over when what its commands reach changes.
-  const target = `${useStore(database)} ${useStore(isClusterReplica)}`;
+  const target = `${useStore(database)} ${useStore(cluster, ({ members }) => !members[0]?.id)}`;
+  const isKnown = useStore(cluster, ({ contact }) => contact !== "first");
   const view = VIEWS.find((other) => other.id === id);
   useEffect(() => followEvents(), []);
+  useEffect(() => followCluster(), []);
   useEffect(() => listenForPalette(), []);
   useEffect(() => {
     document.title = `${view?.title ?? "Not found"} · Moon`;
@@ -58,13 +63,15 @@ function Frame() {
           </Fragment>
         ))}
       </nav>
+      <HealthBanner />
       <main>
         <ErrorBoundary key={`${id} ${target}`}>
           <Suspense fallback={<Spinner />}>
-            {view ? <view.component /> : <Empty title="There is no such view">Choose one on the left.</Empty>}
+            {!isKnown ? <Spinner /> : view ? <view.component /> : <Empty title="There is no such view">Choose one on the left.</Empty>}
           </Suspense>
         </ErrorBoundary>
       </main>
+      <Tour />
       <Overlays />
     </div>
   );

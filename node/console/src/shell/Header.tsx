@@ -1,30 +1,26 @@
 import { call, database, session } from "../lib/api";
+import { useInCluster } from "../lib/cluster";
 import { compact } from "../lib/format";
 import { useQuery } from "../lib/hooks";
 import { type Fields, live, subfields } from "../lib/live";
 import { num, record } from "../lib/reply";
 import { useStore } from "../lib/store";
 import { theme } from "../lib/theme";
-import { Icon, Status } from "../ui/basics";
+import { Icon } from "../ui/basics";
 import { openDialog, toastError } from "../ui/dialogs";
+import { HealthBadge } from "./Health";
 import { LoginForm, logOut } from "./LoginForm";
 import { openPalette } from "./Palette";
 
-const STATES = {
-  connecting: ["warn", "Connecting…"],
-  connected: ["ok", "Connected"],
-  disconnected: ["bad", "Disconnected, retrying…"],
-  refused: ["warn", "No live figures"],
-} as const;
 const SUN = "M5 8a3 3 0 1 0 6 0 3 3 0 1 0-6 0M8 1v1M8 14v1M1 8h1M14 8h1M3 3l.7.7M13 13l-.7-.7M3 13l.7-.7M13 3l-.7.7";
 
 export const Brand = () => <div className="brand">Moon</div>;
 
 export function Header() {
-  const { state, info } = useStore(live);
+  const { info } = useStore(live);
   const login = useStore(session);
   const other = useStore(theme) === "dark" ? "light" : "dark";
-  const [tone, label] = STATES[state];
+  const inCluster = useInCluster();
   return (
     <header>
       <Brand />
@@ -32,10 +28,8 @@ export function Header() {
         Find a key, command or setting<kbd>Ctrl K</kbd>
       </button>
       <div className="actions">
-        <span role="status">
-          <Status tone={tone}>{label}</Status>
-        </span>
-        {info.cluster_enabled !== "1" && <DatabaseChoice info={info} />}
+        <HealthBadge />
+        {!inCluster && <DatabaseChoice info={info} />}
         <button title="Log in as another user" onClick={() => openDialog("Log in", <LoginForm />)}>
           {login?.user}
         </button>

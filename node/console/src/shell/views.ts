@@ -79,6 +79,12 @@ export const VIEWS: View[] = [
     component: lazy(() => import("../views/workspaces/Workspaces")),
   },
   {
+    id: "backups",
+    title: "Backups",
+    icon: "M2 3h12v3H2zM3 6v7h10V6M6.5 9h3",
+    component: lazy(() => import("../views/operate/Backups")),
+  },
+  {
     id: "settings",
     title: "Settings & ACL",
     icon: "M2 5h12M2 11h12M6 3v4M10 9v4",

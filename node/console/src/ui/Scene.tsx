@@ -5,12 +5,17 @@ import { useSize } from "../lib/hooks";
 import { useStore } from "../lib/store";
 import { color, COLORS, theme } from "../lib/theme";
 import { Swatch } from "./basics";
-import { type Camera, drawScene, pick, project, type SceneData } from "./drawScene";
+import { type Camera, drawScene, type Focus, type Link, pick, project, route, type ScenePoint } from "./drawScene";
 
-interface Props extends SceneData {
+interface Props {
+  points: ScenePoint[];
+  links: Link[];
+  selected: number;
+  selectedLink?: number;
   label: string;
   flat: boolean;
-  onSelect: (index: number) => void;
+  /** Gets the index of the point and that of the link that was clicked, or −1. */
+  onSelect: (point: number, link: number) => void;
 }
 
 const HOME: Camera = { yaw: 0.35, pitch: 0.25, zoom: 1, x: 0, y: 0 };
@@ -36,13 +41,14 @@ function zoomByWheel(canvas: HTMLElement | null, change: (update: (camera: Camer
   return () => canvas?.removeEventListener("wheel", onWheel);
 }
 
-export function Scene({ points, links, selected, label, flat, onSelect }: Props) {
+export function Scene({ points, links, selected, selectedLink = -1, label, flat, onSelect }: Props) {
   const { ref, width, height } = useSize<HTMLCanvasElement>();
   const [camera, setCamera] = useState(HOME);
-  const [hovered, setHovered] = useState(-1);
+  const [hovered, setHovered] = useState<Focus>({ point: -1, link: -1 });
   const travelled = useRef(0);
   const colors = useStore(theme);
   const dots = useMemo(() => project(points, camera, flat, width, height), [points, camera, flat, width, height]);
+  const curves = useMemo(() => route(dots, links), [dots, links]);
   useEffect(() => zoomByWheel(ref.current, setCamera), [ref]);
   useEffect(() => {
     const pen = ref.current?.getContext("2d");
@@ -50,11 +56,14 @@ export function Scene({ points, links, selected, label, flat, onSelect }: Props)
     pen.canvas.width = width * devicePixelRatio;
     pen.canvas.height = height * devicePixelRatio;
     pen.scale(devicePixelRatio, devicePixelRatio);
-    drawScene(pen, dots, { links, selected }, hovered);
-  }, [ref, dots, links, selected, hovered, width, height, colors]);
+    drawScene(pen, dots, curves, { point: selected, link: selectedLink }, hovered);
+  }, [ref, dots, curves, selected, selectedLink, hovered, width, height, colors]);
 
   function onMove({ buttons, shiftKey, movementX, movementY, nativeEvent }: PointerEvent) {
-    if (!buttons) return setHovered(pick(dots, nativeEvent.offsetX, nativeEvent.offsetY));
+    if (!buttons) {
+      const under = pick(dots, curves, nativeEvent.offsetX, nativeEvent.offsetY);
+      return setHovered(under.point === hovered.point && under.link === hovered.link ? hovered : under);
+    }
     travelled.current += Math.hypot(movementX, movementY);
     setCamera((now) => dragged(now, flat || shiftKey, movementX, movementY));
   }
@@ -71,11 +80,14 @@ export function Scene({ points, links, selected, label, flat, onSelect }: Props)
         role="img"
         aria-label={label}
         tabIndex={0}
-        style={{ cursor: hovered < 0 ? "grab" : "pointer" }}
+        style={{ cursor: hovered.point < 0 && hovered.link < 0 ? "grab" : "pointer" }}
         onKeyDown={onKey}
         onPointerMove={onMove}
         onPointerDown={() => (travelled.current = 0)}
-        onClick={({ nativeEvent }) => travelled.current < 5 && onSelect(pick(dots, nativeEvent.offsetX, nativeEvent.offsetY))}
+        onClick={({ nativeEvent }) => {
+          const { point, link } = pick(dots, curves, nativeEvent.offsetX, nativeEvent.offsetY);
+          if (travelled.current < 5) onSelect(point, link);
+        }}
       />
       <div className="segments">
         <button aria-label="Zoom out" onClick={() => setCamera(zoomed(0.75))}>

@@ -1,17 +1,27 @@
 // Lines over time, as SVG.
 import { useId, useState } from "react";
-import { clock } from "../lib/format";
+import { clip, clock, timestamp } from "../lib/format";
 import { useSize } from "../lib/hooks";
 import { color } from "../lib/theme";
 import { Card, Segments, Swatch } from "./basics";
 import { type Column, Table } from "./Table";
 
+/** An event, drawn as a dashed line at its time. */
+export interface Mark {
+  time: number;
+  label: string;
+}
+
 interface Chart {
+  marks?: Mark[];
   times: number[];
   series: { name: string; values: number[] }[];
   format: (value: number) => string;
+  /** Grid lines may be closer than 1. */
+  fine?: boolean;
 }
 
+const DAY_MS = 86_400_000;
 const HEIGHT = 176;
 const AXIS = { left: 62, top: 8, bottom: HEIGHT - 22 };
 
@@ -29,7 +39,7 @@ function Area({ points, floor, stroke }: { points: [number, number][]; floor: nu
         <stop offset="1" stopColor={stroke} stopOpacity=".02" />
       </linearGradient>
       <path d={`${line}V${floor}H${known[0][0]}Z`} fill={`url(#${id})`} />
-      <path className="line" d={line} stroke={stroke} />
+      <path className="line" d={known.length > 1 ? line : `${line}h.1`} stroke={stroke} />
     </>
   );
 }
@@ -44,20 +54,27 @@ export function Sparkline({ values }: { values: number[] }) {
 }
 
 /** A round distance between four grid lines that reach `top`. */
-function gridStep(top: number): number {
-  const least = Math.max(1, top / 4);
+function gridStep(top: number, fine = false): number {
+  const least = Math.max(fine && top ? 0 : 1, top / 4);
   const power = 10 ** Math.floor(Math.log10(least));
   return power * ([1, 1.5, 2, 3, 5, 8].find((factor) => factor * power >= least) ?? 10);
 }
 
-function Plot({ times, series, format, title }: Chart & { title: string }) {
+function Plot({ marks = [], times, series, format, title, fine }: Chart & { title: string }) {
   const { ref, width } = useSize<HTMLDivElement>();
   const [pointer, setPointer] = useState<number>();
   const [first = 0, last = 0] = [times[0], times.at(-1)];
-  const step = gridStep(peak(series.flatMap(({ values }) => values)));
+  const values = series.flatMap((line) => line.values).filter(Number.isFinite);
+  const least = Math.min(0, ...values);
+  // Below zero the grid needs one line more, so that zero stays on a line.
+  const step = gridStep((peak(values) - least) * (least < 0 ? 4 / 3 : 1), fine);
+  const base = Math.floor(least / step) * step;
   const x = (time = 0) => AXIS.left + ((time - first) / (last - first || 1)) * (width - AXIS.left);
-  const y = (value: number) => AXIS.bottom - (value / (4 * step)) * (AXIS.bottom - AXIS.top);
+  const y = (value: number) => AXIS.bottom - ((value - base) / (4 * step)) * (AXIS.bottom - AXIS.top);
   const at = pointer === undefined ? -1 : times.findIndex((time) => x(time) >= pointer);
+  const timeOf = (time = 0) => (last - first > DAY_MS ? timestamp(time).slice(0, 16) : clock(time));
+  const inRange = marks.filter(({ time }) => time >= first && time <= last);
+  const pointed = inRange.find(({ time }) => Math.abs(x(time) - (pointer ?? -99)) < 6);
   return (
     <div ref={ref}>
       <svg
@@ -69,10 +86,10 @@ function Plot({ times, series, format, title }: Chart & { title: string }) {
         onPointerLeave={() => setPointer(undefined)}
       >
         {[0, 1, 2, 3, 4].map((i) => (
-          <g key={i} transform={`translate(0 ${y(i * step)})`}>
+          <g key={i} transform={`translate(0 ${y(base + i * step)})`}>
             <line x1={AXIS.left} x2={width} />
             <text x={AXIS.left - 10} y={4} textAnchor="end">
-              {format(i * step)}
+              {format(base + i * step)}
             </text>
           </g>
         ))}
@@ -81,10 +98,11 @@ function Plot({ times, series, format, title }: Chart & { title: string }) {
             const time = first + ((last - first) * i) / 2;
             return (
               <text key={anchor} x={x(time)} y={HEIGHT - 4} textAnchor={anchor}>
-                {clock(time)}
+                {timeOf(time)}
               </text>
             );
           })}
+        <path className="marks" d={inRange.map(({ time }) => `M${x(time)},0V${AXIS.bottom}`).join("")} />
         {series.map(({ name, values }, i) => (
           <Area key={name} points={values.map((value, n) => [x(times[n]), y(value)])} floor={AXIS.bottom} stroke={color(i)} />
         ))}
@@ -94,10 +112,11 @@ function Plot({ times, series, format, title }: Chart & { title: string }) {
         {series.map(({ name, values }, i) => (
           <span key={name}>
             <Swatch color={color(i)} />
-            {name} <b>{format(values.at(at) ?? NaN)}</b>
+            {name} <b>{format((at < 0 ? values.findLast(Number.isFinite) : values[at]) ?? NaN)}</b>
           </span>
         ))}
-        {at >= 0 && <span>at {clock(times[at] ?? 0)}</span>}
+        {at >= 0 && <span>at {timeOf(times[at])}</span>}
+        {pointed && <span className="name">{clip(pointed.label, 80)}</span>}
       </div>
     </div>
   );

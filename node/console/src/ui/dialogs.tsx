@@ -49,6 +49,9 @@ export function Overlays() {
   );
 }
 
+/** What onSubmit returns if the dialog has a further step. */
+export const KEEP_OPEN = Symbol();
+
 interface FormProps {
   action: string;
   danger?: boolean;
@@ -66,9 +69,9 @@ export function Form({ action, danger, disabled, onSubmit, children }: FormProps
     const around = dialog.get();
     setState({ busy: true });
     try {
-      await onSubmit((name) => String(data.get(name) ?? ""));
+      const outcome = await onSubmit((name) => String(data.get(name) ?? ""));
       setState({});
-      if (dialog.get() === around) closeDialog();
+      if (dialog.get() === around && outcome !== KEEP_OPEN) closeDialog();
     } catch (error) {
       setState({ error: messageOf(error) });
     }
@@ -90,10 +93,16 @@ export function Form({ action, danger, disabled, onSubmit, children }: FormProps
 }
 
 /** Shows a command and runs it if the user agrees. The first word of the title is the button. */
-export function confirmCommand(title: string, consequence: string, command: Command, onDone: () => void) {
+export function confirmCommand(
+  title: string,
+  consequence: string,
+  command: Command,
+  onDone: () => void,
+  run = (words: Command): Promise<unknown> => call(...words),
+) {
   openDialog(
     title,
-    <Form danger action={title.replace(/ .*/, "")} onSubmit={() => call(...command).then(onDone)}>
+    <Form danger action={title.replace(/ .*/, "")} onSubmit={() => run(command).then(onDone)}>
       <p>{consequence}</p>
       <code>{clip(formatCommand(command))}</code>
     </Form>,

@@ -1,52 +1,57 @@
 import { useState } from "react";
-import { call } from "../../lib/api";
+import { callOn, type Member, useNodes } from "../../lib/cluster";
 import { count, duration, size } from "../../lib/format";
-import { useQuery } from "../../lib/hooks";
 import { type Fields, parseFields } from "../../lib/live";
 import { lines } from "../../lib/reply";
 import { Card, Filter, LinkButton, Loaded } from "../../ui/basics";
 import { confirmCommand } from "../../ui/dialogs";
+import { Missing, nodeColumn, useChosenNode } from "../../ui/nodes";
 import { type Column, Table } from "../../ui/Table";
 
-const parseClient = (line: string) => parseFields(line.split(" "), "=");
+interface Row {
+  node: Member;
+  line: string;
+  client: Fields;
+}
 
 /** With `flag`, only the clients that have this letter in CLIENT LIST. */
 export function Clients({ title, flag = "", empty }: { title: string; flag?: string; empty?: string }) {
   const [filter, setFilter] = useState("");
-  const clients = useQuery(
-    async () => lines(await call("CLIENT", "LIST")).filter((line) => parseClient(line).flags?.includes(flag)),
-    [flag],
-    5000,
-  );
-  const disconnect = ({ id = "", addr }: Fields) =>
+  const query = useNodes([["CLIENT", "LIST"]], 5000, useChosenNode());
+  const all = (query.data?.answers ?? [])
+    .flatMap(({ node, value }) => lines(value[0]).map((line) => ({ node, line, client: parseFields(line.split(" "), "=") })))
+    // The connection that asks for the list is in it too, and gone a moment later.
+    .filter(({ client }) => client.flags?.includes(flag) && !(client.cmd === "client|list" && client.age === "0"));
+  const disconnect = ({ node, client: { id = "", addr } }: Row) =>
     confirmCommand(
       "Disconnect this client",
       `The connection from ${addr} is closed, and its open transaction aborted. The client may connect again.`,
       ["CLIENT", "KILL", "ID", id],
-      clients.reload,
+      query.reload,
+      (command) => callOn(node, command),
     );
-  const columns: Column<Fields>[] = [
-    ["ID", (row) => row.id, "dim"],
-    ["Address", (row) => row.addr, "mono"],
-    ["Name", (row) => row.name || row["lib-name"]],
-    ["User", (row) => row.user],
-    ["Last command", (row) => row.cmd?.toUpperCase().replace("|", " "), "mono"],
-    ["Commands", (row) => count(Number(row["tot-cmds"])), "right"],
-    ["Memory", (row) => size(Number(row["tot-mem"])), "right"],
-    ["Age", (row) => duration(Number(row.age)), "right"],
-    ["Idle", (row) => duration(Number(row.idle)), "right"],
+  const columns: Column<Row>[] = [
+    ...nodeColumn<Row>(),
+    ["ID", ({ client }) => client.id, "dim"],
+    ["Address", ({ client }) => client.addr, "mono"],
+    ["Name", ({ client }) => client.name || client["lib-name"]],
+    ["User", ({ client }) => client.user],
+    ["Last command", ({ client }) => client.cmd?.toUpperCase().replace("|", " "), "mono"],
+    ["Commands", ({ client }) => count(Number(client["tot-cmds"])), "right"],
+    ["Memory", ({ client }) => size(Number(client["tot-mem"])), "right"],
+    ["Age", ({ client }) => duration(Number(client.age)), "right"],
+    ["Idle", ({ client }) => duration(Number(client.idle)), "right"],
     ["", (row) => <LinkButton onClick={() => disconnect(row)}>Disconnect</LinkButton>, "right"],
   ];
-  const matching = (all: string[]) => all.filter((line) => line.toLowerCase().includes(filter.trim().toLowerCase())).map(parseClient);
+  const matching = all.filter(({ line }) => line.toLowerCase().includes(filter.trim().toLowerCase()));
   return (
     <Card
       title={title}
-      hint={clients.data && `${count(clients.data.length)} connected`}
+      hint={query.data && `${count(all.length)} connected`}
       actions={<Filter label="Filter clients" value={filter} onChange={setFilter} />}
     >
-      <Loaded query={clients}>
-        {(all) => <Table rows={matching(all)} columns={columns} empty={all.length ? "No client matches" : empty} />}
-      </Loaded>
+      <Missing from={query.data} />
+      <Loaded query={query}>{() => <Table rows={matching} columns={columns} empty={all.length ? "No client matches" : empty} />}</Loaded>
     </Card>
   );
 }

@@ -8,8 +8,8 @@ import { BulkForm } from "./BulkForm";
 import { NewKeyForm } from "./keyForms";
 import { KeyPanel } from "./KeyPanel";
 import { KeyTree } from "./KeyTree";
-import { TYPES } from "./types";
-import { KEYS_MAX, useKeyScan } from "./useKeyScan";
+import { nameOfType, typeOfName, TYPES } from "./types";
+import { type KeyFilter, KEYS_MAX, useKeyScan } from "./useKeyScan";
 
 /** The types of New key, and those that their own views create. */
 const KINDS = [...TYPES, "queue", "graphdata"];
@@ -43,18 +43,10 @@ export default function Browser() {
           </div>
         </div>
         <QueryBar label="Name, prefix or pattern" initial={filter.match} action="Scan" onSubmit={find} />
-        <div className="toolbar">
-          <Select label="Type" none="All types" options={KINDS} value={filter.type} onChange={(type) => setFilter({ ...filter, type })} />
-          <Select
-            label="Expiry"
-            none="Any expiry"
-            options={["Expiring", "Persistent"]}
-            value={filter.expiry}
-            onChange={(expiry) => setFilter({ ...filter, expiry })}
-          />
-        </div>
+        <Filters filter={filter} onChange={setFilter} />
         <KeyTree
           keys={scan.data?.keys}
+          scale={scan.data?.scale ?? 1}
           current={name === undefined ? undefined : toRaw(name)}
           edits={edits}
           checked={checked}
@@ -82,14 +74,37 @@ export default function Browser() {
   );
 }
 
+function Filters({ filter, onChange }: { filter: KeyFilter; onChange: (filter: KeyFilter) => void }) {
+  return (
+    <div className="toolbar">
+      <Select
+        label="Type"
+        none="All types"
+        options={KINDS.map(nameOfType)}
+        value={nameOfType(filter.type)}
+        onChange={(name) => onChange({ ...filter, type: typeOfName(name) })}
+      />
+      <Select
+        label="Expiry"
+        none="Any expiry"
+        options={["Expiring", "Persistent"]}
+        value={filter.expiry}
+        onChange={(expiry) => onChange({ ...filter, expiry })}
+      />
+    </div>
+  );
+}
+
 function ScanProgress({ scan }: { scan: ReturnType<typeof useKeyScan> }) {
-  const { keys = [], complete } = scan.data ?? {};
+  const { keys = [], complete, scale = 1 } = scan.data ?? {};
   if (complete) return <div className="footer">{plural(keys.length, "key")} · scan complete</div>;
   if (keys.length >= KEYS_MAX) return <div className="footer">The list is full at {plural(keys.length, "key")}. Narrow the pattern.</div>;
   return (
     <div className="footer">
       <span className="grow">
-        {count(keys.length)} found in about {compact(scan.visited)} scanned
+        {keys.length
+          ? `${count(keys.length)} of about ${compact(keys.length * scale)} keys`
+          : `None in about ${compact(scan.visited)} scanned`}
       </span>
       <button disabled={scan.loading} onClick={scan.reload}>
         {scan.loading ? "Scanning…" : "Scan more"}

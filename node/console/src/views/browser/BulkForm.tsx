@@ -56,7 +56,7 @@ export function BulkForm({ action, selection, onChange }: { action: "Delete" | "
       disabled={!keys.length}
       onSubmit={(field) => apply(action === "Delete" ? (key) => ["UNLINK", key] : expiryCommand(field("ttl")))}
     >
-      <p>A folder stands for every key with its prefix on this node, also those that the list does not show.</p>
+      <p>A folder stands for every key with its prefix, also those that the list does not show.</p>
       {error && <Problem>{error}</Problem>}
       {data && (
         <code>

@@ -1,10 +1,12 @@
 import { useState } from "react";
 import { call, transaction } from "../../lib/api";
 import { type Bytes, display } from "../../lib/bytes";
+import { summarize } from "../../lib/decode";
 import { clip, duration, plural } from "../../lib/format";
 import { useQuery } from "../../lib/hooks";
-import { num } from "../../lib/reply";
+import { num, record } from "../../lib/reply";
 import { LinkButton, Loaded, QueryBar } from "../../ui/basics";
+import { Decoded } from "../../ui/Decoded";
 import { Form, openDialog, toast } from "../../ui/dialogs";
 import { type Column, Table } from "../../ui/Table";
 import type { Collection, Item, Page } from "./collections";
@@ -19,7 +21,7 @@ interface Props {
 function addItem({ name, kind, onEdit }: Props) {
   async function add(values: Item) {
     const reply = await call(...kind.add(name, values));
-    if (reply === 0) throw new Error(`This ${kind.noun} exists already. Edit it instead.`);
+    if (reply === 0 && !kind.lengthField) throw new Error(`This ${kind.noun} exists already. Edit it instead.`);
     onEdit();
   }
   openDialog(
@@ -42,6 +44,7 @@ function openItem({ name, kind, onEdit }: Props, item: Item) {
       disabled={!update}
       onSubmit={(field) => update && transaction(update(name, item, readValues(field, [label])[0])).then(onEdit)}
     >
+      <Decoded value={item[columns.length - 1] ?? ""} />
       <ValueInput label={label} initial={item[columns.length - 1]} rows={10} readOnly={!update} />
     </Form>,
   );
@@ -60,9 +63,11 @@ function Items({ page: { items, ttls = [] }, ...props }: Props & { page: Page })
   const { columns: titles, update } = props.kind;
   const columns = titles.map((title, i): Column<Item> => [
     title,
-    (item) => display(item[i] ?? ""),
+    (item) => summarize(item[i] ?? ""),
     i === titles.length - 1 ? "mono wide" : "mono",
   ]);
+  const notes = props.kind.note?.(items);
+  if (notes) columns.push([notes.title, (_, i) => notes.cells[i], "mono dim right"]);
   const expiries = ttls.map((ttl) => (ttl < 0 ? "" : duration(ttl / 1000)));
   if (expiries.some(Boolean)) columns.push(["Expires", (_, i) => expiries[i], "right"]);
   columns.push([
@@ -77,14 +82,17 @@ function Items({ page: { items, ttls = [] }, ...props }: Props & { page: Page })
   ]);
   return (
     <div className="card">
-      <Table rows={items} columns={columns} empty="Nothing on this page" />
+      <Table rows={items} columns={columns} height={620} empty="Nothing on this page" />
     </div>
   );
 }
 
 export function CollectionEditor({ name, kind, onEdit }: Props) {
   const [{ pattern, cursors }, setPlace] = useState({ pattern: "", cursors: [] as Bytes[] });
-  const length = useQuery(async () => num(await call(kind.lengthCommand, name)), [name]);
+  const length = useQuery(async () => {
+    const reply = await call(kind.lengthCommand, name);
+    return num(kind.lengthField ? record(reply)[kind.lengthField] : reply);
+  }, [name]);
   const page = useQuery(() => kind.read(name, cursors.at(-1), pattern), [name, cursors, pattern]);
   const next = page.data?.next;
   const props = {

@@ -11,9 +11,10 @@ import { Table } from "../../ui/Table";
 import { QueuePanel } from "../queues/QueuePanel";
 import { CollectionEditor } from "./CollectionEditor";
 import { COLLECTIONS } from "./collections";
-import { Facts, INFO_COMMANDS } from "./Facts";
 import { JsonEditor } from "./JsonEditor";
 import { ExpiryForm, RenameForm } from "./keyForms";
+import { Series } from "./Series";
+import { Sketch, SKETCHES } from "./Sketch";
 import { StringEditor } from "./StringEditor";
 import { describeKeys, JSON_TYPE, ttlTone, TypeBadge } from "./types";
 
@@ -46,6 +47,7 @@ export function KeyPanel({ name, onEdit, onGone }: Props & { onGone: () => void 
         <TypeBadge type={type} />
         <span className="dim">{ttl === -2 ? "no longer exists" : size(bytes)}</span>
         <div className="actions">
+          {type === "vectorset" && <a href={href("search", { set: escapeBytes(name) })}>Map and search</a>}
           {history}
           <button
             className={ttl >= 0 ? ttlTone(ttl) : ""}
@@ -66,10 +68,11 @@ export function KeyPanel({ name, onEdit, onGone }: Props & { onGone: () => void 
 
 function Editor({ type, ...props }: Props & { type: string }) {
   const kind = COLLECTIONS[type];
+  if (kind && type === "TSDB-TYPE") return <Series kind={kind} {...props} />;
   if (kind) return <CollectionEditor kind={kind} {...props} />;
   if (type === "string") return <StringEditor {...props} />;
   if (type === JSON_TYPE) return <JsonEditor {...props} />;
-  if (INFO_COMMANDS[type]) return <Facts name={props.name} command={INFO_COMMANDS[type]} />;
+  if (SKETCHES[type]) return <Sketch kind={SKETCHES[type]} {...props} />;
   if (type === "queue") return <QueuePanel {...props} />;
   if (type.startsWith("graph"))
     return (

@@ -3,7 +3,7 @@ import { useVirtualizer } from "@tanstack/react-virtual";
 import { type KeyboardEvent, useEffect, useMemo, useRef, useState } from "react";
 import { display, fromRaw } from "../../lib/bytes";
 import { clip, compact, duration, size } from "../../lib/format";
-import { buildTree, keyHref } from "../../lib/keys";
+import { buildTree, keyHref, SCALED_MIN } from "../../lib/keys";
 import { go } from "../../lib/route";
 import { Icon } from "../../ui/basics";
 import { flatten, keyId, type Row } from "./rows";
@@ -11,6 +11,8 @@ import { describeKeys, type KeyMeta, ttlTone, TypeBadge } from "./types";
 
 interface Props {
   keys?: string[];
+  /** How many keys each of these stands for, while the scan is not complete. */
+  scale: number;
   current?: string;
   edits: number;
   checked: ReadonlySet<string>;
@@ -39,7 +41,7 @@ function useMeta(rows: Row[], edits: number) {
   return meta;
 }
 
-export function KeyTree({ keys, current, edits, checked, onCheck }: Props) {
+export function KeyTree({ keys, scale, current, edits, checked, onCheck }: Props) {
   const ref = useRef<HTMLDivElement>(null);
   const [toggled, setToggled] = useState(new Map<string, boolean>());
   const [active, setActive] = useState(0);
@@ -90,6 +92,7 @@ export function KeyTree({ keys, current, edits, checked, onCheck }: Props) {
             key={row.id}
             row={row}
             index={first + i}
+            scale={scale}
             meta={meta.get(row.name)}
             state={{ active: first + i === active, checked: checked.has(row.id), current: !row.folder && row.name === current }}
             onOpen={open}
@@ -104,13 +107,17 @@ export function KeyTree({ keys, current, edits, checked, onCheck }: Props) {
 interface RowProps {
   row: Row;
   index: number;
+  scale: number;
   meta?: KeyMeta;
   state: Record<"active" | "checked" | "current", boolean>;
   onOpen: (row: Row, index: number) => void;
   onCheck: (row: Row) => void;
 }
 
-function TreeRow({ row, index, meta, state, onOpen, onCheck }: RowProps) {
+const folderCount = (found: number, scale: number) =>
+  scale === 1 ? compact(found) : found < SCALED_MIN ? `${found}+` : `≈ ${compact(found * scale)}`;
+
+function TreeRow({ row, index, scale, meta, state, onOpen, onCheck }: RowProps) {
   return (
     <div
       id={`row-${index}`}
@@ -133,7 +140,7 @@ function TreeRow({ row, index, meta, state, onOpen, onCheck }: RowProps) {
       {row.folder ? <Icon path={row.folder.open ? "m4 6 4 4 4-4" : "m6 4 4 4-4 4"} /> : <TypeBadge type={meta?.type} />}
       <span className="name mono">{clip(display(fromRaw(row.label))) || '""'}</span>
       {!row.folder && meta && meta.ttl >= 0 && <small className={ttlTone(meta.ttl)}>{duration(meta.ttl / 1000)} ·</small>}
-      <small>{row.folder ? compact(row.folder.count) : meta && size(meta.size)}</small>
+      <small>{row.folder ? folderCount(row.folder.count, scale) : meta && size(meta.size)}</small>
     </div>
   );
 }

@@ -1,9 +1,10 @@
 import { call, callAll } from "../../lib/api";
-import { type Bytes, display, toArray, toRaw } from "../../lib/bytes";
+import { type Bytes, display, isPlainText, toArray, toRaw } from "../../lib/bytes";
 import { size } from "../../lib/format";
 import { useQuery } from "../../lib/hooks";
 import { bytes, num } from "../../lib/reply";
 import { LinkButton, Loaded } from "../../ui/basics";
+import { Decoded } from "../../ui/Decoded";
 import { Form, toast, toastError } from "../../ui/dialogs";
 import { readValues, ValueInput } from "./ValueInput";
 
@@ -42,7 +43,8 @@ export function StringEditor({ name, onEdit }: { name: Bytes; onEdit: () => void
     <Loaded query={query}>
       {({ length, value, partial }) => (
         <Form action="Save" disabled={partial || query.loading} onSubmit={(field) => save(value, readValues(field, ["Value"])[0])}>
-          <ValueInput label="Value" initial={value} rows={18} readOnly={partial} />
+          {!partial && <Decoded value={value} />}
+          <ValueInput label="Value" initial={value} rows={isPlainText(value) ? 14 : 6} readOnly={partial} />
           <p>
             {partial
               ? `The first ${size(PREVIEW_BYTES)} of ${size(length)}: too long to edit here.`

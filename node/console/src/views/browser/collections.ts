@@ -2,6 +2,8 @@
 import { call, callAll } from "../../lib/api";
 import { type Bytes, display, fromRaw, toRaw } from "../../lib/bytes";
 import { type Command, formatCommand, parseCommands } from "../../lib/commandLine";
+import { placeOf } from "../../lib/decode";
+import { timestamp } from "../../lib/format";
 import { bytes, list, num, pairs, text } from "../../lib/reply";
 
 /** Up to two values: a field and its value, a member and its score, and so on. */
@@ -16,7 +18,11 @@ export interface Page {
 export interface Collection {
   noun: string;
   lengthCommand: string;
+  /** The field of that command's reply that has the length, if the reply is a map. */
+  lengthField?: string;
   columns: string[];
+  /** A further column that says what the items of a page mean. */
+  note?: (items: Item[]) => { title: string; cells: (string | undefined)[] } | undefined;
   /** Whether `read` takes a pattern. */
   searchable?: boolean;
   read: (key: Bytes, cursor: Bytes | undefined, pattern: string) => Promise<Page>;
@@ -109,6 +115,11 @@ export const COLLECTIONS: Record<string, Collection> = {
     lengthCommand: "ZCARD",
     columns: ["Member", "Score"],
     inputs: ["Member", "Score"],
+    // Nothing marks a set that GEOADD has made, but other scores are seldom whole numbers of this size.
+    note: (items) =>
+      items.every(([, score]) => Number(score) > 2 ** 44 && placeOf(Number(score)))
+        ? { title: "As a place (longitude, latitude)", cells: items.map(([, score]) => placeOf(Number(score))) }
+        : undefined,
     searchable: true,
     async read(key, cursor = "0", pattern) {
       if (pattern) return scanItems("ZSCAN", key, cursor, pattern);
@@ -167,5 +178,20 @@ export const COLLECTIONS: Record<string, Collection> = {
     add: (key, [index, value]) => ["EVAL", ARRAY_ADD, 1, key, index, value],
     update: (key, [index], value) => [["ARSET", key, index, value]],
     remove: (key, [index]) => ["ARDEL", key, index],
+  },
+  "TSDB-TYPE": {
+    noun: "sample",
+    lengthCommand: "TS.INFO",
+    lengthField: "totalSamples",
+    columns: ["Time", "Value"],
+    inputs: ["Time in Unix milliseconds, or * for now", "Value"],
+    note: (items) => ({ title: "Local time", cells: items.map(([time]) => timestamp(Number(time))) }),
+    async read(key, cursor = "+") {
+      const samples = list(await call("TS.REVRANGE", key, "-", cursor, "COUNT", PAGE + 1)).map(list);
+      return rangePage(samples.map(([time, value]) => [text(time), text(value)]));
+    },
+    add: (key, [time, value]) => ["TS.ADD", key, display(time).trim() || "*", display(value).trim()],
+    update: (key, [time], value) => [["TS.ADD", key, time, display(value).trim(), "ON_DUPLICATE", "LAST"]],
+    remove: (key, [time]) => ["TS.DEL", key, time, time],
   },
 };

@@ -1,15 +1,17 @@
 // Forms that create, rename and expire a key.
 import { useState } from "react";
-import { call } from "../../lib/api";
+import { call, callAll } from "../../lib/api";
 import type { Bytes } from "../../lib/bytes";
 import type { Command } from "../../lib/commandLine";
-import { parseDuration } from "../../lib/format";
+import { messageOf, parseDuration } from "../../lib/format";
 import { keyHref } from "../../lib/keys";
+import { bytes, num } from "../../lib/reply";
 import { go } from "../../lib/route";
 import { Field, Segments } from "../../ui/basics";
 import { Form } from "../../ui/dialogs";
 import { COLLECTIONS } from "./collections";
-import { JSON_TYPE, TYPES } from "./types";
+import { SKETCHES } from "./Sketch";
+import { JSON_TYPE, nameOfType, typeOfName, TYPES } from "./types";
 import { readValues, ValueInput } from "./ValueInput";
 
 const TAKEN = "A key of this name exists already.";
@@ -35,9 +37,28 @@ export function ExpiryForm({ name, ttl, onDone }: { name: Bytes; ttl: number; on
   );
 }
 
+const DELETE_IF_UNCHANGED = "if redis.call('DUMP', KEYS[1]) ~= ARGV[1] then return 0 end return redis.call('UNLINK', KEYS[1])";
+
+/** RENAME works within one slot of a cluster. Between slots the value is copied, and the old key goes only if it is unchanged. */
+async function renameKey(name: Bytes, to: Bytes) {
+  const renamed = await call("RENAMENX", name, to).catch((error) =>
+    messageOf(error).startsWith("CROSSSLOT") ? null : Promise.reject(error),
+  );
+  if (renamed) return;
+  if (renamed === 0 || (await call("EXISTS", to))) throw new Error(TAKEN);
+  const [payload, expiry] = await callAll([
+    ["DUMP", name],
+    ["PEXPIRETIME", name],
+  ]);
+  if (payload === null) throw new Error("This key no longer exists.");
+  await call("RESTORE", to, Math.max(0, num(expiry)), bytes(payload), "ABSTTL");
+  if (!(await call("EVAL", DELETE_IF_UNCHANGED, 1, name, bytes(payload))))
+    throw new Error("The key was written meanwhile, so it stays. Its earlier value is now also under the new name.");
+}
+
 export function RenameForm({ name, onDone }: { name: Bytes; onDone: () => void }) {
   async function rename(to: Bytes) {
-    if (!(await call("RENAMENX", name, to))) throw new Error(TAKEN);
+    await renameKey(name, to);
     go(keyHref(to));
     onDone();
   }
@@ -55,15 +76,19 @@ export function NewKeyForm({ onDone }: { onDone: () => void }) {
   async function create(field: (name: string) => string) {
     const [name, values, expire] = [field("name"), readValues(field, inputs), expiryCommand(field("ttl"))];
     const whole = type === JSON_TYPE ? ["JSON.SET", name, "$", values[0], "NX"] : ["SETNX", name, values[0]];
-    const add = kind ? kind.add(name, values) : whole;
-    if ((await call("EXISTS", name)) || !(await call(...add))) throw new Error(TAKEN);
+    const sketch = SKETCHES[type];
+    const [maker = "", ...sizes] = sketch?.create ?? [];
+    if (await call("EXISTS", name)) throw new Error(TAKEN);
+    if (maker) await call(maker, name, ...sizes);
+    const added = await call(...(kind?.add(name, values) ?? sketch?.add(name, values[0]) ?? whole));
+    if (!added && !sketch && !kind?.lengthField) throw new Error(TAKEN);
     if (field("ttl")) await call(...expire(name));
     go(keyHref(name));
     onDone();
   }
   return (
     <Form action="Create" onSubmit={create}>
-      <Segments label="Type" options={TYPES} value={type} onChange={setType} />
+      <Segments label="Type" options={TYPES.map(nameOfType)} value={nameOfType(type)} onChange={(name) => setType(typeOfName(name))} />
       <Field label="Name" name="name" required />
       {inputs.map((label) => (
         <ValueInput key={label} label={label} />

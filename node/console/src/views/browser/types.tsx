@@ -4,9 +4,24 @@ import type { Bytes } from "../../lib/bytes";
 import { has, num, type Reply, text } from "../../lib/reply";
 import { color, COLORS } from "../../lib/theme";
 import { COLLECTIONS } from "./collections";
+import { SKETCHES } from "./Sketch";
 
 export const JSON_TYPE = "ReJSON-RL";
-export const TYPES = ["string", ...Object.keys(COLLECTIONS), JSON_TYPE];
+export const TYPES = ["string", ...Object.keys(COLLECTIONS), JSON_TYPE, ...Object.keys(SKETCHES)];
+
+/** TYPE answers with the names that Redis's modules have. People know these. */
+const NAMES: Record<string, string> = {
+  [JSON_TYPE]: "json",
+  "TSDB-TYPE": "series",
+  "MBbloom--": "bloom",
+  MBbloomCF: "cuckoo",
+  "CMSk-TYPE": "count-min",
+  "TopK-TYPE": "top-k",
+  "TDIS-TYPE": "t-digest",
+  graphdata: "graph",
+};
+export const nameOfType = (type: string) => NAMES[type] ?? type;
+export const typeOfName = (name: string) => Object.keys(NAMES).find((type) => NAMES[type] === name) ?? name;
 
 /** `ttl` is in milliseconds, and negative for none. `refusal` is the error that TYPE gave. */
 export interface KeyMeta {
@@ -36,7 +51,7 @@ export const ttlTone = (ms: number) => (ms <= 30_000 ? "bad" : ms < 300_000 ? "w
 export function TypeBadge({ type = "…" }: { type?: string }) {
   return (
     <span className="badge" style={{ color: color(TYPES.includes(type) ? TYPES.indexOf(type) : COLORS - 1) }}>
-      {type}
+      {nameOfType(type)}
     </span>
   );
 }

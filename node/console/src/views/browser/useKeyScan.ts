@@ -52,7 +52,11 @@ export function useKeyScan(filter: KeyFilter, version: number) {
         at.visited += SCAN_COUNT;
       } while (at.cursor !== "0" && at.visited < stop && at.keys.size < enough);
       setVisited(at.visited);
-      return { keys: [...at.keys], complete: at.cursor === "0" };
+      const complete = at.cursor === "0";
+      // SCAN goes by the hashes of keys, so what it has seen is a fair sample. Under a filter its size is known only roughly.
+      const seen = filter.match || filter.type || filter.expiry ? at.visited : at.keys.size;
+      const total = complete ? 0 : num((await batch([["DBSIZE"]]))[0]);
+      return { keys: [...at.keys], complete, scale: Math.max(1, total / seen || 1) };
     },
     [id],
   );

@@ -1,7 +1,7 @@
 import { useState } from "react";
 import { call } from "../../lib/api";
+import { callOn, cluster, type FromNodes, type Member, useInCluster, useNodes } from "../../lib/cluster";
 import { size } from "../../lib/format";
-import { useQuery } from "../../lib/hooks";
 import { bytes, list, num, record, type Reply, text } from "../../lib/reply";
 import { href } from "../../lib/route";
 import { Card, Field, LinkButton, Loaded, Page, Segments, Status } from "../../ui/basics";
@@ -9,25 +9,43 @@ import { confirmCommand, Form, openDialog } from "../../ui/dialogs";
 import { type Column, Table } from "../../ui/Table";
 import { Events } from "./Events";
 
-type Slot = Record<string, Reply>;
+type Slot = { node: Member; fields: Record<string, Reply> };
+
+const isShared = ({ fields }: Slot) => fields.scope === "cluster";
+
+/** Every member lists the slots of the cluster and of its group, so the first that names one stands for it. */
+function slotsOf({ answers }: FromNodes<Reply[]>): Slot[] {
+  const all = answers.flatMap(({ node, value }) => list(value[0]).map((slot) => ({ node, fields: record(slot) })));
+  const owner = (slot: Slot) => (isShared(slot) ? "" : slot.fields.scope === "group" ? (slot.node.primary ?? slot.node.id) : slot.node.id);
+  const id = (slot: Slot) => `${owner(slot)} ${text(slot.fields.name)}`;
+  return [...new Map(all.reverse().map((slot) => [id(slot), slot])).values()].reverse();
+}
 
 export default function Changes() {
-  const slots = useQuery(async () => list(await call("CDC.SLOT", "LIST")).map(record), [], 2000);
+  const slots = useNodes([["CDC.SLOT", "LIST"]], 2000);
+  const inCluster = useInCluster();
   const drop = (slot: Slot) =>
-    confirmCommand("Drop this slot", "Its consumer loses its place in the stream.", ["CDC.SLOT", "DROP", bytes(slot.name)], slots.reload);
+    confirmCommand(
+      "Drop this slot",
+      "Its consumer loses its place in the stream.",
+      ["CDC.SLOT", "DROP", bytes(slot.fields.name)],
+      slots.reload,
+      (command) => (isShared(slot) ? call(...command) : callOn(slot.node, command)),
+    );
   const columns: Column<Slot>[] = [
-    ["Name", (slot) => text(slot.name), "mono"],
+    ["Name", ({ fields }) => text(fields.name), "mono"],
+    ...(inCluster ? [["Of", (slot) => (isShared(slot) ? "the cluster" : slot.node.address)] as Column<Slot>] : []),
     [
       "State",
-      ({ state }) =>
+      ({ fields: { state } }) =>
         state === "broken" ? (
           <Status tone="bad">broken: drop it and start its consumer over</Status>
         ) : (
           <Status tone="ok">{text(state)}</Status>
         ),
     ],
-    ["Cursor", (slot) => text(slot.cursor), "mono wide"],
-    ["Lag", (slot) => size(num(slot["lag-bytes"])), "right"],
+    ["Cursor", ({ fields }) => text(fields.cursor), "mono wide"],
+    ["Lag", ({ fields }) => size(num(fields["lag-bytes"])), "right"],
     ["", (slot) => <LinkButton onClick={() => drop(slot)}>Drop</LinkButton>, "right"],
   ];
   return (
@@ -41,7 +59,7 @@ export default function Changes() {
           </button>
         }
       >
-        <Loaded query={slots}>{(rows) => <Table rows={rows} columns={columns} height={220} empty="No slots" />}</Loaded>
+        <Loaded query={slots}>{(from) => <Table rows={slotsOf(from)} columns={columns} height={220} empty="No slots" />}</Loaded>
       </Card>
       <Events />
     </Page>
@@ -53,7 +71,15 @@ function SlotForm({ onDone }: { onDone: () => void }) {
   return (
     <Form
       action="Create"
-      onSubmit={(value) => call("CDC.SLOT", "CREATE", value("name").trim(), start === "All data" ? "0" : "$").then(onDone)}
+      onSubmit={(value) =>
+        call(
+          "CDC.SLOT",
+          "CREATE",
+          value("name").trim(),
+          start === "All data" ? "0" : "$",
+          ...(cluster.get().enabled ? ["CLUSTER"] : []),
+        ).then(onDone)
+      }
     >
       <Field label="Name" name="name" required />
       <Segments label="Start" options={["All data", "New changes only"]} value={start} onChange={setStart} />

@@ -1,13 +1,15 @@
-// The latest changes of the chosen database. Reading them moves no slot.
+// The latest changes of the chosen database, from the WAL of every primary. Reading them moves no slot.
 import { useRef, useState } from "react";
-import { call, database } from "../../lib/api";
+import { database } from "../../lib/api";
 import type { Bytes } from "../../lib/bytes";
+import { askNodes, callOn, chosenNodes, type FromNodes } from "../../lib/cluster";
 import { formatCommand } from "../../lib/commandLine";
 import { clip, indentJson, timestamp } from "../../lib/format";
 import { useQuery } from "../../lib/hooks";
 import { list, text } from "../../lib/reply";
 import { Card, LinkButton, Loaded, QueryBar } from "../../ui/basics";
 import { closeDialog, openDialog } from "../../ui/dialogs";
+import { Missing } from "../../ui/nodes";
 import { type Column, KeyLink, Table } from "../../ui/Table";
 
 type Word = string | { _b64: string };
@@ -42,15 +44,41 @@ const COLUMNS: Column<Change>[] = [
 /** `restart` goes to the end of the stream. That costs the node a pass over its log, so only the user asks for it. */
 function useLatestChanges(prefix: string, paused: boolean) {
   const [round, setRound] = useState(0);
-  const start = { id: `${round} ${prefix}`, cursor: "$", rows: [] as Change[], behind: false };
+  const start = {
+    id: `${round} ${prefix}`,
+    cursors: new Map<string, string>(),
+    rows: [] as Change[],
+    behind: false,
+    from: undefined as FromNodes<unknown> | undefined,
+  };
   const tail = useRef(start);
   async function poll(signal: AbortSignal) {
     const old = tail.current.id === start.id ? tail.current : start;
     if (paused) return old;
-    const [cursor, ...events] = list(await call("CDC.READ", "*", old.cursor, "LIMIT", KEPT, "DB", database.get(), "MATCH", prefix));
+    const cursors = new Map(old.cursors);
+    const from = await askNodes(
+      chosenNodes().filter(({ slots }) => slots),
+      async (node) => {
+        const [reply] = await callOn(node, [
+          "CDC.READ",
+          "*",
+          cursors.get(node.id) ?? "$",
+          "LIMIT",
+          KEPT,
+          "DB",
+          database.get(),
+          "MATCH",
+          prefix,
+        ]);
+        const [cursor, ...events] = list(reply);
+        cursors.set(node.id, text(cursor));
+        return (events.slice(-KEPT) as string[]).map(parse).reverse();
+      },
+    );
     signal.throwIfAborted();
-    const fresh = (events.slice(-KEPT) as string[]).map(parse).reverse();
-    return (tail.current = { ...old, rows: [...fresh, ...old.rows].slice(0, KEPT), cursor: text(cursor), behind: fresh.length === KEPT });
+    const fresh = from.answers.flatMap(({ value }) => value).sort((a, b) => b.ts_ms - a.ts_ms);
+    const behind = from.answers.some(({ value }) => value.length === KEPT);
+    return (tail.current = { ...old, rows: [...fresh, ...old.rows].slice(0, KEPT), cursors, behind, from });
   }
   const restart = () => setRound(round + 1);
   return { ...useQuery(poll, [start.id], 1000), reload: restart };
@@ -72,6 +100,7 @@ export function Events() {
         </>
       }
     >
+      <Missing from={query.data?.from} />
       <Loaded query={query}>
         {({ rows }) => <Table rows={rows} columns={COLUMNS} empty={prefix ? `Waiting for a write to ${prefix}…` : "Waiting for a write"} />}
       </Loaded>

@@ -1,130 +1,177 @@
-import { call } from "../../lib/api";
+import { askNodes, callOn, chosenNodes, cluster, type Member, SLOTS } from "../../lib/cluster";
 import { count, duration, plural, size } from "../../lib/format";
 import { useQuery } from "../../lib/hooks";
-import { type Fields, infoRows, parseInfo } from "../../lib/live";
-import { color } from "../../lib/theme";
-import { Card, Facts, Loaded, Page, Status, Swatch, Tile } from "../../ui/basics";
-import { Table } from "../../ui/Table";
+import { type Fields, infoRows, live } from "../../lib/live";
+import { lines, list, record, type Reply, text } from "../../lib/reply";
+import { href } from "../../lib/route";
+import { useStore } from "../../lib/store";
+import { Card, Facts, LinkButton, Page, Problem, Tile } from "../../ui/basics";
+import { confirmCommand, toast } from "../../ui/dialogs";
+import { type Column, Table } from "../../ui/Table";
+import { operate, OperationCard } from "../operate/operation";
+import { Events, useEvents } from "../overview/Events";
+import { Nodes } from "../overview/Nodes";
 import { Shards } from "../overview/Overview";
+import { Shape } from "./Shape";
 import { SlotMap } from "./SlotMap";
-import { readTopology, SLOTS, type Topology } from "./topology";
 
-async function read() {
-  const info = parseInfo(await call("INFO", "cluster", "replication"));
-  return { info, topology: info.cluster_enabled === "1" ? await readTopology() : undefined };
+const ON_NODES = {
+  failover: ["Fail over", "A replica and its primary change places. No write is lost."],
+  drain: ["Drain", "A replica takes over, so that this node can be stopped without an outage."],
+  remove: ["Remove", "Its slots go to the other primaries, and it leaves the cluster. A replica drops its copy."],
+} as const;
+
+const rebalance = () =>
+  operate({
+    title: "Rebalance",
+    button: "Rebalance",
+    about: "Every primary gets an equal number of slots, new ones included. Clients go on meanwhile.",
+    request: { action: "rebalance" },
+  });
+
+function NodeActions({ node, members }: { node: Member; members: Member[] }) {
+  const hasReplica = members.some(({ primary }) => primary === node.id);
+  const forget = () =>
+    confirmCommand(
+      `Forget ${node.address}`,
+      "It leaves the cluster for good. To use it again, empty its data directory.",
+      ["CLUSTER", "FORGET", node.id],
+      () => toast("Forgotten"),
+    );
+  if (node.silent)
+    return (
+      !node.slots && (
+        <LinkButton aria-label={`Forget ${node.address}`} onClick={forget}>
+          Forget
+        </LinkButton>
+      )
+    );
+  const offered = node.primary ? ["failover", "remove"] : hasReplica ? ["failover", "drain"] : ["remove"];
+  return (offered as (keyof typeof ON_NODES)[]).map((action) => {
+    const [button, about] = ON_NODES[action];
+    const title = `${button} ${node.address}`;
+    return (
+      <LinkButton
+        key={action}
+        aria-label={title}
+        onClick={() => operate({ title, button, about, danger: true, request: { action, node: node.id } })}
+      >
+        {button}
+      </LinkButton>
+    );
+  });
 }
 
 export default function Cluster() {
-  const query = useQuery(read, [], 2000);
+  const { enabled, info, members } = useStore(cluster);
+  const events = useEvents();
+  if (!enabled) return <Alone />;
+  if (!members[0]?.id)
+    return (
+      <Page title="Cluster">
+        <Problem>This user may not see the cluster. That takes the ACL rule +cluster|nodes, and no workspace.</Problem>
+      </Page>
+    );
+  const mayOperate = members.some(({ vitals }) => vitals.id);
+  const offset = (id?: string) => Number(members.find((other) => other.id === id)?.vitals.offset);
+  const more: Column<Member>[] = [
+    ["Lag", (node) => node.primary && !node.silent && size(Math.max(0, offset(node.primary) - offset(node.id))), "right"],
+    ["", (node) => mayOperate && <NodeActions node={node} members={members} />, "right"],
+  ];
+  const actions = mayOperate && (
+    <>
+      <a href={href("backups")}>Back up or restore</a>
+      <button className="primary" onClick={rebalance}>
+        Rebalance
+      </button>
+    </>
+  );
   return (
-    <Page title="Cluster" hint="as this node sees it">
-      <Loaded query={query}>
-        {({ info, topology }) => (
-          <>
-            {topology ? (
-              <>
-                <Summary {...topology} />
-                <Card title="Slots" hint="0 at the left, 16,383 at the right">
-                  <SlotMap groups={topology.groups} />
-                </Card>
-                <Nodes {...topology} />
-                <Migrations {...topology} />
-              </>
-            ) : (
-              <div className="note plain">
-                <span>
-                  <b>This node is not in a cluster.</b> It holds all keys itself. Nodes of a cluster start with
-                </span>
-                <code>--cluster-enabled yes</code>
-              </div>
-            )}
-            <Replication info={info} />
-            <Shards span={6} />
-          </>
-        )}
-      </Loaded>
+    <Page title="Cluster" hint="as this node sees it" actions={actions}>
+      {mayOperate && <OperationCard />}
+      <Summary info={info} members={members} />
+      <Nodes more={more} />
+      <Card title="Slots" hint="0 at the left, 16,383 at the right">
+        <SlotMap primaries={members.filter(({ slots }) => slots)} />
+      </Card>
+      {mayOperate && (
+        <>
+          <Shape />
+          <Migrations members={members} />
+          <Events events={events} span={6} />
+        </>
+      )}
     </Page>
   );
 }
 
-function Summary({ info, groups }: Topology) {
-  const members = groups.flatMap((group) => group.members);
-  const online = members.filter(({ health }) => health === "online").length;
-  const primaries = members.filter(({ isPrimary }) => isPrimary).length;
+function Alone() {
+  return (
+    <Page title="Cluster">
+      <div className="note plain">
+        <span>
+          <b>This node is not in a cluster.</b> It holds all keys itself. To grow it into one, start empty nodes with cluster-enabled yes
+          and run
+        </span>
+        <code>moonctl node add HOST:PORT…</code>
+      </div>
+      <Replication info={useStore(live).info} />
+      <Shards span={6} />
+    </Page>
+  );
+}
+
+function Summary({ info, members }: { info: Fields; members: Member[] }) {
+  const online = members.filter(({ silent }) => !silent);
+  const replicas = members.filter(({ primary }) => primary).length;
   return (
     <>
-      <Tile
-        label="State"
-        value={info.cluster_state !== "ok" ? "Down" : online < members.length ? "Degraded" : "Healthy"}
-        detail={`cluster_state: ${info.cluster_state}`}
-      />
-      <Tile label="Slots served" value={count(Number(info.cluster_slots_ok))} detail={`of ${count(SLOTS)}`} />
+      <Tile label="Slots served" value={count(online.reduce((sum, { slots }) => sum + slots, 0))} detail={`of ${count(SLOTS)}`} />
       <Tile
         label="Nodes online"
-        value={`${online} of ${members.length}`}
-        detail={`${plural(primaries, "primary")} · ${plural(members.length - primaries, "replica")}`}
+        value={`${online.length} of ${members.length}`}
+        detail={`${plural(members.length - replicas, "primary")} · ${plural(replicas, "replica")}`}
       />
+      <Tile label="Copies in sync" value={count(Number(info.cluster_copies_min))} detail="in the group that has fewest" />
       <Tile
-        label="Epoch"
-        value={count(Number(info.cluster_current_epoch))}
-        detail={
-          info.cluster_raft_role
-            ? `Raft ${info.cluster_raft_role} in term ${info.cluster_raft_term}`
-            : "grows when slots change their owner"
-        }
+        label="Raft log"
+        value={info.cluster_raft_has_leader === "0" ? "No leader" : `Term ${info.cluster_raft_term ?? "–"}`}
+        detail={`this node is ${info.cluster_raft_role ?? "–"} · epoch ${info.cluster_current_epoch ?? "–"}`}
       />
     </>
   );
 }
 
-function Nodes({ groups, myId }: Topology) {
-  const rows = groups.flatMap((group, i) =>
-    group.members.map((member) => ({
-      ...member,
-      group,
-      color: color(i),
-      lag: Math.max(0, (group.members[0]?.offset ?? 0) - member.offset),
-    })),
-  );
-  return (
-    <Card title="Nodes">
-      <Table
-        rows={rows}
-        columns={[
-          [
-            "Address",
-            (row) => (
-              <>
-                <Swatch color={row.isPrimary ? row.color : "none"} />
-                {row.address}
-              </>
-            ),
-            "mono",
-          ],
-          ["Role", (row) => (row.isPrimary ? "primary" : "replica") + (row.id === myId ? " · this node" : "")],
-          [
-            "Health",
-            (row) => <Status tone={row.health === "online" ? "ok" : row.health === "loading" ? "warn" : "bad"}>{row.health}</Status>,
-          ],
-          ["ID", (row) => row.id.slice(0, 8), "mono dim"],
-          ["Ranges", (row) => row.isPrimary && row.group.ranges.map((range) => range.join("–")).join(", ")],
-          ["Slots", (row) => row.isPrimary && count(row.group.slots), "right"],
-          ["Offset", (row) => count(row.offset), "right"],
-          ["Lag", (row) => !row.isPrimary && size(row.lag), "right"],
-        ]}
-      />
-    </Card>
-  );
+/** A node's own atomic migrations, and the slots that it moves key by key, which CLUSTER NODES marks with [slot->-target]. */
+function migrationsOf(node: Member, [jobs, nodes]: Reply[]) {
+  const own = lines(nodes).find((line) => line.startsWith(node.id)) ?? "";
+  return [
+    ...list(jobs)
+      .map(record)
+      .filter((job) => text(job.source_node) === node.id)
+      .map((job) => ({ slots: text(job.slot_ranges), from: node.id, to: text(job.target_node), state: text(job.state) })),
+    ...Array.from(own.matchAll(/\[(\d+)->-(\w+)\]/g), ([, slots = "", to = ""]) => ({ slots, from: node.id, to, state: "key by key" })),
+  ];
 }
 
-function Migrations({ groups, migrations }: Topology) {
-  const addressOf = (id: string) => groups.flatMap(({ members }) => members).find((member) => member.id === id)?.address ?? id;
+function Migrations({ members }: { members: Member[] }) {
+  const addressOf = (id: string) => members.find((member) => member.id === id)?.address ?? id.slice(0, 8);
+  const read = async (node: Member) => migrationsOf(node, await callOn(node, ["CLUSTER", "GETSLOTMIGRATIONS"], ["CLUSTER", "NODES"]));
+  const query = useQuery(
+    () =>
+      askNodes(
+        chosenNodes().filter(({ slots }) => slots),
+        read,
+      ),
+    [],
+    2000,
+  );
   return (
-    <Card title="Migrations">
+    <Card title="Migrations" span={6}>
       <Table
-        rows={migrations}
-        height={260}
-        empty="No slots are moving"
+        rows={query.data?.answers.flatMap(({ value }) => value) ?? []}
+        height={202}
+        empty={query.error ?? "No slots are moving"}
         columns={[
           ["Slots", (row) => row.slots],
           ["From", (row) => addressOf(row.from), "mono"],

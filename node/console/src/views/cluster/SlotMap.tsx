@@ -1,8 +1,8 @@
 // All slots, column by column, in the colour of the group that owns them.
 import { type PointerEvent, useState } from "react";
+import { type Member, SLOTS } from "../../lib/cluster";
 import { color } from "../../lib/theme";
 import { Swatch } from "../../ui/basics";
-import { type Group, SLOTS } from "./topology";
 
 const ROWS = 32;
 const COLUMNS = SLOTS / ROWS;
@@ -17,9 +17,9 @@ function outline([first, last]: [number, number]): string {
   return path;
 }
 
-export function SlotMap({ groups }: { groups: Group[] }) {
+export function SlotMap({ primaries }: { primaries: Member[] }) {
   const [slot, setSlot] = useState(-1);
-  const owner = groups.find(({ ranges }) => ranges.some(([first, last]) => first <= slot && slot <= last));
+  const owner = primaries.find(({ ranges }) => ranges.some(([first, last]) => first <= slot && slot <= last));
   function point({ currentTarget, clientX, clientY }: PointerEvent) {
     const { left, top, width, height } = currentTarget.getBoundingClientRect();
     setSlot(Math.min(SLOTS - 1, Math.floor(((clientX - left) / width) * COLUMNS) * ROWS + Math.floor(((clientY - top) / height) * ROWS)));
@@ -35,8 +35,8 @@ export function SlotMap({ groups }: { groups: Group[] }) {
         onPointerMove={point}
         onPointerLeave={() => setSlot(-1)}
       >
-        {groups.map(({ ranges }, i) => (
-          <path key={i} d={ranges.map(outline).join("")} fill={color(i)} opacity={0.8} />
+        {primaries.map(({ ranges, silent }, i) => (
+          <path key={i} d={ranges.map(outline).join("")} fill={color(i)} opacity={silent ? 0.15 : 0.8} />
         ))}
         <pattern id="slot-grid" width={8} height={4} patternUnits="userSpaceOnUse">
           <path d="M0 0h8v.4H.8V4H0z" fill="var(--panel)" />
@@ -44,18 +44,15 @@ export function SlotMap({ groups }: { groups: Group[] }) {
         <rect width={COLUMNS} height={ROWS} fill="url(#slot-grid)" />
       </svg>
       <div className="legend">
-        {groups.map(
-          ({ members, slots }, i) =>
-            slots > 0 && (
-              <span key={i}>
-                <Swatch color={color(i)} />
-                {members[0]?.address}
-              </span>
-            ),
-        )}
+        {primaries.map(({ address }, i) => (
+          <span key={i}>
+            <Swatch color={color(i)} />
+            {address}
+          </span>
+        ))}
         {slot >= 0 && (
           <b>
-            Slot {slot}: {owner?.members[0]?.address ?? "unassigned"}
+            Slot {slot}: {owner?.address ?? "unassigned"}
           </b>
         )}
       </div>

@@ -1,19 +1,12 @@
-import { useState } from "react";
 import { call } from "../../lib/api";
-import { formatCommand } from "../../lib/commandLine";
 import { useQuery } from "../../lib/hooks";
 import { list, text } from "../../lib/reply";
 import { go, href, useParam } from "../../lib/route";
-import { Card, Empty, Loaded, Page, QueryBar, Segments, Select, Try } from "../../ui/basics";
+import { Empty, Loaded, Page, Select, Try } from "../../ui/basics";
 import { confirmCommand } from "../../ui/dialogs";
-import { type Column, Table } from "../../ui/Table";
-import { runCypher } from "./cypher";
-import { Drawing } from "./Drawing";
+import { Explorer } from "./Explorer";
 
 const EXAMPLE = `GRAPH.QUERY sky "CREATE (:Moon {name: 'Io'})-[:ORBITS]->(:Planet {name: 'Jupiter'})"`;
-
-const sampleQuery = (label = "") =>
-  `MATCH (n${label && `:\`${label.replaceAll("`", "``")}\``}) OPTIONAL MATCH (n)-[e]->(m) RETURN n, e, m LIMIT 300`;
 
 const listGraphs = async () =>
   list(await call("GRAPH.LIST"))
@@ -49,49 +42,5 @@ export default function Graph() {
         }}
       </Loaded>
     </Page>
-  );
-}
-
-function Explorer({ name }: { name: string }) {
-  const [mode, setMode] = useState("Read only");
-  const [{ query, runs }, setRun] = useState({ query: sampleQuery(), runs: 0 });
-  // Only a new run sends the query: a write must not be repeated because the mode was switched.
-  const result = useQuery(() => runCypher(name, query, mode !== "Read only"), [runs]);
-  const run = (next: string) => setRun({ query: next, runs: runs + 1 });
-  return (
-    <>
-      <div className="toolbar">
-        <div className="grow">
-          <QueryBar label="Cypher query" initial={query} action="Run" onSubmit={run} />
-        </div>
-        <Select
-          label="Show a label"
-          none="Show a label…"
-          options={result.data?.labels ?? []}
-          value=""
-          onChange={(label) => run(sampleQuery(label))}
-        />
-        <Segments label="Mode" options={["Read only", "Allow writes"]} value={mode} onChange={setMode} />
-      </div>
-      <Loaded query={result}>
-        {(data) => (
-          <>
-            {data.nodes.length > 0 && <Drawing result={data} onQuery={run} />}
-            <Card
-              title="Rows"
-              hint={data.statistics.join(" · ")}
-              actions={<a href={href("console", { command: formatCommand(["GRAPH.EXPLAIN", name, query]) })}>Explain</a>}
-            >
-              <Table
-                rows={data.rows}
-                height={400}
-                empty="No rows"
-                columns={data.columns.map((title, i): Column<string[]> => [title, (row) => row[i], "mono"])}
-              />
-            </Card>
-          </>
-        )}
-      </Loaded>
-    </>
   );
 }

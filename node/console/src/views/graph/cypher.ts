@@ -1,5 +1,6 @@
 // Runs Cypher and reads the compact reply, in which every value comes with its type and names come as numbers.
 import { callAll } from "../../lib/api";
+import type { Bytes } from "../../lib/bytes";
 import { list, num, pairs, type Reply, text } from "../../lib/reply";
 
 export interface GraphNode {
@@ -9,6 +10,8 @@ export interface GraphNode {
   caption: string;
 }
 export interface GraphEdge {
+  id: string;
+  properties: [string, string][];
   type: string;
   from: string;
   to: string;
@@ -19,8 +22,8 @@ export interface GraphResult {
   nodes: GraphNode[];
   edges: GraphEdge[];
   statistics: string[];
-  labels: string[];
 }
+export type Schema = Record<"labels" | "types" | "properties" | "procedures", string[]>;
 
 const TYPE = { null: 1, array: 6, edge: 7, node: 8, path: 9, map: 10 };
 const CAPTIONS = ["name", "title", "_key"];
@@ -70,28 +73,59 @@ class Reader {
 
   private edge([id, typeId, from, to, values]: Reply[]): string {
     const type = this.types[num(typeId)] ?? "";
-    this.edges.set(text(id), { type, from: text(from), to: text(to) });
-    return `[:${type}${braces(this.properties(values))}]`;
+    const properties = this.properties(values);
+    this.edges.set(text(id), { id: text(id), type, from: text(from), to: text(to), properties });
+    return `[:${type}${braces(properties)}]`;
   }
 }
 
 const braces = (properties: [string, string][]) => (properties.length ? ` {${properties.map((pair) => pair.join(": ")).join(", ")}}` : "");
 
-export async function runCypher(graph: string, query: string, mayWrite: boolean): Promise<GraphResult> {
-  const [reply, ...names] = await callAll([
-    [mayWrite ? "GRAPH.QUERY" : "GRAPH.RO_QUERY", graph, query, "--compact", "--iso-times"],
-    ...["labels", "relationshipTypes", "propertyKeys"].map((procedure) => ["GRAPH.RO_QUERY", graph, `CALL db.${procedure}()`]),
+export const quoteName = (name: string) => (/^[\p{L}_][\p{L}\p{N}_]*$/u.test(name) ? name : `\`${name.replaceAll("`", "``")}\``);
+
+const NAME_LISTS = ["db.labels()", "db.relationshipTypes()", "db.propertyKeys()"];
+const listing = (graph: Bytes, procedure: string) => ["GRAPH.RO_QUERY", graph, `CALL ${procedure}`];
+const firstColumn = (table: Reply) => list(list(table)[1]).map((row) => text(list(row)[0]));
+
+export async function readSchema(graph: Bytes): Promise<Schema> {
+  const replies = await callAll([...NAME_LISTS, "dbms.procedures() YIELD name"].map((procedure) => listing(graph, procedure)));
+  const [labels = [], types = [], properties = [], procedures = []] = replies.map(firstColumn);
+  return { labels, types, properties, procedures };
+}
+
+/** The rows of all queries are joined, so they must have the same columns. */
+export async function runCypher(
+  graph: string,
+  queries: string[],
+  { mayWrite, validAt }: { mayWrite?: boolean; validAt?: number },
+): Promise<GraphResult> {
+  const options = [...(validAt === undefined ? [] : ["VALID_AT", validAt]), "--compact", "--iso-times"];
+  const replies = await callAll([
+    ...queries.map((query) => [mayWrite ? "GRAPH.QUERY" : "GRAPH.RO_QUERY", graph, query, ...options]),
+    ...NAME_LISTS.map((procedure) => listing(graph, procedure)),
   ]);
-  const [labels = [], types = [], properties = []] = names.map((table) => list(list(table)[1]).map((row) => text(list(row)[0])));
+  const [labels = [], types = [], properties = []] = replies.splice(queries.length).map(firstColumn);
   const reader = new Reader(labels, types, properties);
-  const [header, body] = list(reply).slice(0, -1);
-  const rows = list(body).map((row) => list(row).map(reader.value));
+  const tables = replies.map((reply) => list(reply).slice(0, -1));
+  const rows = tables.flatMap(([, body]) => list(body).map((row) => list(row).map(reader.value)));
   return {
-    columns: list(header).map((column) => text(list(column)[1])),
+    columns: list(tables[0]?.[0]).map((column) => text(list(column)[1])),
     rows,
     nodes: [...reader.nodes.values()],
     edges: [...reader.edges.values()],
-    statistics: list(list(reply).at(-1)).map(text),
-    labels,
+    statistics: list(list(replies[0]).at(-1)).map(text),
   };
+}
+
+/** The span of valid_from and valid_to among the first 100,000 nodes and edges, with a margin at both ends. */
+export async function validTimes(graph: string) {
+  const bounds = "WITH x LIMIT 100000 RETURN min(x.valid_from), max(x.valid_from), min(x.valid_to), max(x.valid_to)";
+  const { rows } = await runCypher(graph, [`MATCH (x) ${bounds}`, `MATCH ()-[x]->() ${bounds}`], {});
+  const times = rows
+    .flat()
+    .map((cell) => (/^-?\d+$/.test(cell) ? Number(cell) : Date.parse(cell.replace(/\[.*/, ""))))
+    .filter(Number.isFinite);
+  const [from, to] = [Math.min(...times), Math.max(...times)];
+  const margin = Math.max(1, (to - from) / 20);
+  return times.length ? { from: from >= 0 ? Math.max(0, from - margin) : from - margin, to: to + margin } : null;
 }

@@ -2,10 +2,12 @@
 declare module "d3-force-3d" {
   interface Force {
     strength(value: number): Force;
+    distance(value: number): Force;
   }
   interface Simulation {
     force(name: string, force: Force): Simulation;
     stop(): Simulation;
+    alpha(value: number): Simulation;
     tick(): Simulation;
   }
   export function forceSimulation(nodes: object[], dimensions: number): Simulation;

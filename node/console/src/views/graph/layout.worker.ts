@@ -1,31 +1,42 @@
 // Lays a graph out away from the page's thread, and reports positions while they settle.
 import { forceLink, forceManyBody, forceSimulation, forceX, forceY, forceZ } from "d3-force-3d";
 
+/** In the units of the simulation. */
+export type Place = { x?: number; y?: number; z?: number };
+
 export interface LayoutRequest {
-  count: number;
-  links: [number, number][];
+  /** Where each node was before; empty for a new one. */
+  places: Place[];
+  links: { from: number; to: number }[];
   dimensions: number;
 }
 
 const TICKS = 250;
 const REPORT_EVERY_MS = 150;
 
-onmessage = ({ data: { count, links, dimensions } }: MessageEvent<LayoutRequest>) => {
-  const nodes = Array.from({ length: count }, (): { x?: number; y?: number; z?: number } => ({}));
+onmessage = ({ data: { places: nodes, links, dimensions } }: MessageEvent<LayoutRequest>) => {
+  const springs = links.filter(({ from, to }) => from !== to).map(({ from, to }) => ({ source: from, target: to }));
+  const isFresh = nodes.every(({ x }) => x === undefined);
+  // A new node begins beside a neighbour that is there already, so that the others can stay where they are.
+  springs.forEach(({ source, target }, i) => {
+    const [known, added] = nodes[source]?.x === undefined ? [nodes[target], nodes[source]] : [nodes[source], nodes[target]];
+    if (known?.x !== undefined && added && added.x === undefined)
+      Object.assign(added, { x: known.x + 20 * Math.cos(i * 2.4), y: (known.y ?? 0) + 20 * Math.sin(i * 2.4), z: known.z });
+  });
   // The pull is weaker along x, because the canvas is wider than high.
   const simulation = forceSimulation(nodes, dimensions)
     .stop()
-    .force("link", forceLink(links.map(([source, target]) => ({ source, target }))))
-    .force("charge", forceManyBody().strength(-120))
-    .force("x", forceX().strength(0.05))
-    .force("y", forceY().strength(0.12))
-    .force("z", forceZ().strength(0.12));
+    .alpha(isFresh ? 1 : 0.3)
+    .force("link", forceLink(springs).distance(70))
+    .force("charge", forceManyBody().strength(-160))
+    .force("x", forceX().strength(0.04))
+    .force("y", forceY().strength(0.1))
+    .force("z", forceZ().strength(0.1));
   let reported = performance.now();
   for (let tick = 1; tick <= TICKS; tick++) {
     simulation.tick();
     if (tick < TICKS && performance.now() - reported < REPORT_EVERY_MS) continue;
-    const reach = nodes.reduce((most, { x = 0, y = 0, z = 0 }) => Math.max(most, Math.abs(x) / 1.6, Math.hypot(y, z)), 60);
-    postMessage(nodes.map(({ x = 0, y = 0, z = 0 }) => [x / reach, y / reach, z / reach]));
+    postMessage(nodes.map(({ x, y, z }): Place => ({ x, y, z })));
     reported = performance.now();
   }
 };

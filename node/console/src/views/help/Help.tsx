@@ -2,8 +2,11 @@ import { useState } from "react";
 import { type CommandDoc, commandDocs } from "../../lib/commandDocs";
 import { useQuery } from "../../lib/hooks";
 import { href } from "../../lib/route";
+import { startTour } from "../../shell/Tour";
 import { Card, Facts, Filter, Loaded, Page, Select, Try } from "../../ui/basics";
+import { Form, openDialog, toast } from "../../ui/dialogs";
 import { Table } from "../../ui/Table";
+import { runSample } from "../overview/Welcome";
 
 const STEPS = [
   ["Store a value for an hour", 'SET greeting "hello" EX 3600'],
@@ -23,9 +26,32 @@ const SHORTCUTS: [string, string][] = [
   ["Close a dialog", "Esc"],
 ];
 
+function RemoveSample() {
+  const [at, setAt] = useState<{ step: number; steps: number }>();
+  return (
+    <Form danger action="Remove" onSubmit={() => runSample({ remove: true }, setAt).then(() => toast("The sample data is removed"))}>
+      <p>The keys, index, graph and queue of the sample are deleted, with any changes that you have made to them.</p>
+      {at && <progress aria-label="Progress" value={at.step} max={at.steps} />}
+    </Form>
+  );
+}
+
+const removeSample = () => openDialog("Remove the sample data", <RemoveSample />);
+
 export default function Help() {
   return (
-    <Page title="Help" hint="Moon speaks the Redis protocol: redis-cli and Redis libraries work unchanged">
+    <Page
+      title="Help"
+      hint="Moon speaks the Redis protocol: redis-cli and Redis libraries work unchanged"
+      actions={
+        <>
+          <button onClick={removeSample}>Remove the sample data</button>
+          <button className="primary" onClick={startTour}>
+            Take the tour
+          </button>
+        </>
+      }
+    >
       <Card title="First steps" hint="a click puts the command into the console" span={8}>
         <Table
           rows={[...STEPS]}

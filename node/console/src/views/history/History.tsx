@@ -1,11 +1,10 @@
 import { call } from "../../lib/api";
 import { escapeBytes, unescapeBytes } from "../../lib/bytes";
+import { askNodes, callOn, chosenNodes, sumInfo } from "../../lib/cluster";
 import { duration, parseDuration, plural, size, timestamp } from "../../lib/format";
 import { useQuery } from "../../lib/hooks";
-import { live } from "../../lib/live";
 import { bytes, list, num, record, type Reply, text } from "../../lib/reply";
 import { go, href, useParam } from "../../lib/route";
-import { useStore } from "../../lib/store";
 import { Card, Empty, Field, LinkButton, Loaded, Page, QueryBar } from "../../ui/basics";
 import { confirmCommand, Form, openDialog } from "../../ui/dialogs";
 import { type Column, Table } from "../../ui/Table";
@@ -29,7 +28,18 @@ export default function History() {
 }
 
 function Rules() {
-  const { info } = useStore(live);
+  const { data } = useQuery(
+    async () =>
+      sumInfo(
+        await askNodes(
+          chosenNodes().filter(({ slots }) => slots),
+          (node) => callOn(node, ["INFO"]),
+        ),
+      ),
+    [],
+    3000,
+  );
+  const info = data ?? {};
   const rules = useQuery(async () => list(await call("TEMPORAL.RULES")).map(record), [], 5000);
   const remove = (rule: Rule) =>
     confirmCommand("Remove this rule", "The history that it kept is lost.", ["TEMPORAL.RETAIN", bytes(rule.prefix), 0], rules.reload);
@@ -56,7 +66,8 @@ function Rules() {
     <Card
       title="Retention rules"
       hint={
-        info.temporal_keys && `${size(Number(info.temporal_used_memory))} for ${plural(Number(info.temporal_keys), "key")} in all databases`
+        info.temporal_keys !== undefined &&
+        `${size(Number(info.temporal_used_memory))} for ${plural(Number(info.temporal_keys), "key")} in all databases`
       }
       actions={
         <button className="primary" onClick={() => edit()}>

@@ -1,39 +1,46 @@
 import { useState } from "react";
-import { call } from "../../lib/api";
+import { askNodes, callOn, chosenNodes, useNodes } from "../../lib/cluster";
 import { clock, micros, size } from "../../lib/format";
-import { useQuery } from "../../lib/hooks";
 import { bytes, list, num, pairs, record } from "../../lib/reply";
 import { Bar, Card, Empty, Loaded, Segments } from "../../ui/basics";
 import { toastError } from "../../ui/dialogs";
+import { Missing, nodeColumn } from "../../ui/nodes";
 import { KeyLink, Table } from "../../ui/Table";
 
 const SECONDS = 30;
+const SHOWN = 20;
 const METRICS = { CPU: { field: "by-cpu-time-us", format: micros }, Traffic: { field: "by-net-bytes", format: size } };
 
-export function HotKeys() {
+export function HotKeys({ node: only }: { node: string }) {
   const [metric, setMetric] = useState<keyof typeof METRICS>("CPU");
-  const query = useQuery(async () => record(list(await call("HOTKEYS", "GET"))[0]), [], 2000);
+  const query = useNodes([["HOTKEYS", "GET"]], 2000, only);
   const { field, format } = METRICS[metric];
-  const tracking = num(query.data?.["tracking-active"]) === 1;
-  const started = num(query.data?.["collection-start-time-unix-ms"]);
-  const rows = pairs(query.data?.[field]).map(([key, amount]) => ({ key: bytes(key), amount: num(amount) }));
+  const reports = (query.data?.answers ?? []).map(({ node, value }) => ({ node, report: record(list(value[0])[0]) }));
+  const tracking = reports.filter(({ report }) => num(report["tracking-active"]) === 1).map(({ node }) => node);
+  const started = Math.max(0, ...reports.map(({ report }) => num(report["collection-start-time-unix-ms"])));
+  const rows = reports
+    .flatMap(({ node, report }) => pairs(report[field]).map(([key, amount]) => ({ node, key: bytes(key), amount: num(amount) })))
+    .sort((a, b) => b.amount - a.amount)
+    .slice(0, SHOWN);
+  const command = tracking.length ? ["STOP"] : ["START", "METRICS", 2, "CPU", "NET", "COUNT", SHOWN, "DURATION", SECONDS];
   const toggle = () =>
-    call("HOTKEYS", ...(tracking ? ["STOP"] : ["START", "METRICS", 2, "CPU", "NET", "COUNT", 20, "DURATION", SECONDS])).then(
+    askNodes(tracking.length ? tracking : chosenNodes(only), (node) => callOn(node, ["HOTKEYS", ...command])).then(
       query.reload,
       toastError,
     );
   return (
     <Card
       title="Hot keys"
-      hint={started > 0 && `${tracking ? "tracking since" : "tracked at"} ${clock(started)}`}
+      hint={started > 0 && `${tracking.length ? "tracking since" : "tracked at"} ${clock(started)}`}
       span={7}
       actions={
         <>
           <Segments label="Rank by" options={["CPU", "Traffic"]} value={metric} onChange={setMetric} />
-          <button onClick={toggle}>{tracking ? "Stop" : `Track for ${SECONDS} s`}</button>
+          <button onClick={toggle}>{tracking.length ? "Stop" : `Track for ${SECONDS} s`}</button>
         </>
       }
     >
+      <Missing from={query.data} />
       <Loaded query={query}>
         {() =>
           started ? (
@@ -43,6 +50,7 @@ export function HotKeys() {
               empty="No key has been used"
               columns={[
                 ["Key", (row) => <KeyLink name={row.key} />, "mono wide"],
+                ...nodeColumn<(typeof rows)[number]>(),
                 ["", (row) => <Bar share={row.amount / (rows[0]?.amount ?? 1)} />],
                 [metric, (row) => format(row.amount), "right"],
               ]}

@@ -5,7 +5,7 @@ import { batch, call, checked } from "../../lib/api";
 import { display, fromRaw, toRaw } from "../../lib/bytes";
 import { clip, count, percent, plural, size } from "../../lib/format";
 import { useQuery, useSize } from "../../lib/hooks";
-import { buildTree, type Folder, keyHref, scan } from "../../lib/keys";
+import { buildTree, type Folder, keyHref, scan, SCALED_MIN } from "../../lib/keys";
 import { num } from "../../lib/reply";
 import { go } from "../../lib/route";
 import { color, COLORS } from "../../lib/theme";
@@ -26,28 +26,41 @@ const PARTS_MAX = 60;
 
 async function measure(limit: number, signal: AbortSignal, onProgress: (keys: number) => void) {
   const sizes = new Map<string, number>();
+  let complete = true;
   for await (const keys of scan("*", signal)) {
     const replies = await batch(keys.map((key) => ["MEMORY", "USAGE", key]));
     keys.forEach((key, i) => num(replies[i]) > 0 && sizes.set(toRaw(key), num(replies[i])));
     if (!sizes.size) checked(replies[0]);
     onProgress(sizes.size);
-    if (sizes.size >= limit) break;
+    complete = sizes.size < limit;
+    if (!complete) break;
   }
   const largest = [...sizes].sort((a, b) => b[1] - a[1]).slice(0, 50);
-  return { sizes, largest, total: num(await call("DBSIZE")), root: buildTree(sizes.keys(), (key) => sizes.get(key) ?? 0) };
+  const total = num(await call("DBSIZE"));
+  return {
+    sizes,
+    largest,
+    total,
+    scale: complete ? 1 : Math.max(1, total / sizes.size),
+    root: buildTree(sizes.keys(), (key) => sizes.get(key) ?? 0),
+  };
 }
 
-/** The largest folders and keys in a folder, and one part for the rest. */
-function partsOf(folder: Folder, sizes: Map<string, number>, enter: (child: Folder) => void): Part[] {
+/**
+ * The largest folders and keys in a folder, and one part for the rest. In a sample a folder stands for `scale` times as much.
+ * A single key stands for itself, and those like it that were not measured count with the rest.
+ */
+function partsOf(folder: Folder, sizes: Map<string, number>, scale: number, enter: (child: Folder) => void): Part[] {
+  const scaled = (child: Folder) => (child.count < SCALED_MIN ? child : { size: child.size * scale, count: child.count * scale });
   const all = [
-    ...Array.from(folder.folders.values(), (child) => ({ ...child, name: `${child.prefix}*`, open: () => enter(child) })),
+    ...Array.from(folder.folders.values(), (child) => ({ ...scaled(child), name: `${child.prefix}*`, open: () => enter(child) })),
     ...folder.keys.map((name) => ({ name, size: sizes.get(name) ?? 0, count: 1, open: () => go(keyHref(fromRaw(name))) })),
   ].sort((a, b) => b.size - a.size);
   const parts: Part[] = all
     .slice(0, PARTS_MAX)
     .map((part, i) => ({ ...part, label: clip(display(fromRaw(part.name))) || '""', color: color(i % (COLORS - 1)) }));
-  const rest = (field: "size" | "count") => parts.reduce((left, part) => left - part[field], folder[field]);
-  return all.length > PARTS_MAX
+  const rest = (field: "size" | "count") => parts.reduce((left, part) => left - part[field], scaled(folder)[field]);
+  return rest("count") >= 0.5
     ? [...parts, { label: "All others", size: rest("size"), count: rest("count"), color: color(COLORS - 1) }]
     : parts;
 }
@@ -57,9 +70,14 @@ export function Prefixes() {
   const [progress, setProgress] = useState(0);
   const [path, setPath] = useState<Folder[]>([]);
   const query = useQuery((signal) => measure(limit, signal, setProgress), [limit]);
-  const { sizes, root, total = 0, largest = [] } = query.data ?? {};
+  const { sizes, root, total = 0, scale = 1, largest = [] } = query.data ?? {};
   const folder = path.at(-1) ?? root;
-  const parts = useMemo(() => (folder && sizes ? partsOf(folder, sizes, (child) => setPath([...path, child])) : []), [folder, sizes, path]);
+  const parts = useMemo(
+    () => (folder && sizes ? partsOf(folder, sizes, scale, (child) => setPath([...path, child])) : []),
+    [folder, sizes, scale, path],
+  );
+  const whole = parts.reduce((sum, part) => sum + part.size, 0);
+  const about = (part: Part) => (scale > 1 && part.count >= SCALED_MIN ? "≈ " : "");
   const canGrow = sizes && sizes.size >= limit && sizes.size < total && limit < SAMPLE_MAX;
   const action = path.length ? (
     <button onClick={() => setPath(path.slice(0, -1))}>Up</button>
@@ -70,7 +88,12 @@ export function Prefixes() {
   );
   return (
     <>
-      <Card title="Memory by prefix" hint={sizes && `${count(sizes.size)} of ${plural(total, "key")} measured`} span={7} actions={action}>
+      <Card
+        title="Memory by prefix"
+        hint={sizes && `${count(sizes.size)} of ${plural(total, "key")} measured${scale > 1 ? ", scaled to all" : ""}`}
+        span={7}
+        actions={action}
+      >
         {query.loading ? (
           <Spinner>Measuring: {plural(progress, "key")}</Spinner>
         ) : (
@@ -92,9 +115,9 @@ export function Prefixes() {
               ),
               "mono wide",
             ],
-            ["Keys", (part) => count(part.count), "right"],
-            ["Size", (part) => size(part.size), "right"],
-            ["Share", (part) => percent(part.size / (folder?.size ?? NaN)), "right dim"],
+            ["Keys", (part) => about(part) + count(part.count), "right"],
+            ["Size", (part) => about(part) + size(part.size), "right"],
+            ["Share", (part) => percent(part.size / whole), "right dim"],
           ]}
         />
       </Card>

@@ -1,4 +1,5 @@
 import { call } from "../../lib/api";
+import { useNodes } from "../../lib/cluster";
 import { duration } from "../../lib/format";
 import { useQuery } from "../../lib/hooks";
 import { list, num, record, type Reply, text } from "../../lib/reply";
@@ -99,13 +100,13 @@ export function Users() {
 }
 
 function Denials() {
-  const log = useQuery(async () => list(await call("ACL", "LOG", 50)).map(record), [], 5000);
+  const log = useNodes([["ACL", "LOG", 50]], 5000);
   return (
     <Card title="Denied" hint="ACL LOG">
       <Loaded query={log}>
-        {(rows) => (
+        {({ answers }) => (
           <Table
-            rows={rows}
+            rows={answers.flatMap(({ value }) => list(value[0]).map(record)).sort((a, b) => num(a["age-seconds"]) - num(b["age-seconds"]))}
             empty="Nothing has been denied"
             columns={[
               ["User", (row) => text(row.username)],

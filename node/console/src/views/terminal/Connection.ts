@@ -79,7 +79,7 @@ export class Connection {
   }
 
   private connect(): WebSocket {
-    const socket = (this.socket = new WebSocket(`${location.origin.replace("http", "ws")}${API}/ws`));
+    const socket = (this.socket = new WebSocket(`${location.origin.replace("http", "ws")}${API}/ws?scope=cluster`));
     socket.onopen = () => this.unsent.splice(0).forEach((message) => socket.send(message));
     socket.onclose = ({ reason }) => {
       this.close("No reply came. The command may have run.");

@@ -1,14 +1,19 @@
 // A reply as a table, as JSON, as redis-cli prints it, or as a query plan.
 import { memo, useState } from "react";
-import { escapeBytes } from "../../lib/bytes";
+import { type Bytes, escapeBytes, isPlainText } from "../../lib/bytes";
+import { summarize } from "../../lib/decode";
 import { clip, indentJson, micros } from "../../lib/format";
 import { has, isNested, lines, list, pairs, record, type Reply, text } from "../../lib/reply";
 import { LinkButton, Segments } from "../../ui/basics";
+import { Decoded } from "../../ui/Decoded";
 import { type Column, Table } from "../../ui/Table";
 import type { Entry } from "./Connection";
 
 const CHARACTERS_AT_ONCE = 100_000;
 const COLUMNS_MAX = 40;
+
+const isBytes = (reply?: Reply): reply is Bytes => typeof reply === "string" || has(reply, "base64");
+const cell = (reply?: Reply) => (reply === null ? "(nil)" : isBytes(reply) ? summarize(reply) : text(reply));
 
 function toRawText(reply: Reply): string {
   const item = (mark: string, value: Reply) => mark + toRawText(value).replaceAll("\n", "\n" + " ".repeat(Math.min(mark.length, 40)));
@@ -63,10 +68,23 @@ function toTable(line: string, reply: Reply): { titles: string[]; rows: Reply[][
   return { titles: ["#", "Value"], rows: items.map((item, i) => [i + 1, item]) };
 }
 
+/** Whether it is JSON that gains by being indented. */
+function isJson(source: string): boolean {
+  try {
+    return indentJson(source) !== source;
+  } catch {
+    return false;
+  }
+}
+
 function formsOf(line: string, reply: Reply | undefined): string[] {
   if (reply === undefined || has(reply, "error")) return [];
   if (/^(ft\.explain(cli)?|graph\.(explain|profile)) /i.test(line)) return ["Plan", "JSON", "Raw"];
   if (isNested(reply)) return list(reply).length || pairs(reply).length ? ["Table", "JSON", "Raw"] : [];
+  const isEncoded =
+    isBytes(reply) &&
+    (isPlainText(reply) ? /^[[{].*[\]}]$/.test(String(reply)) && isJson(String(reply)) : summarize(reply) !== text(reply));
+  if (isEncoded) return ["Decoded", "Raw"];
   return typeof reply === "string" && /[\n"]/.test(reply) ? ["Text", "JSON", "Raw"] : [];
 }
 
@@ -86,11 +104,12 @@ function Plan({ reply }: { reply: Reply }) {
 function Body({ form, line, reply }: { form?: string; line: string; reply: Reply }) {
   const [limit, setLimit] = useState(CHARACTERS_AT_ONCE);
   if (form === "Plan") return <Plan reply={reply} />;
+  if (form === "Decoded" && isBytes(reply)) return <Decoded value={reply} />;
   if (form === "Table") {
     const { titles, rows } = toTable(line, reply);
     const columns = titles.map((title, i): Column<Reply[]> => [
       title,
-      (row) => (row[i] === null ? "(nil)" : text(row[i])),
+      (row) => cell(row[i]),
       titles.length === 2 && i === 1 ? "mono wide" : "mono",
     ]);
     return <Table rows={rows} columns={columns} height={360} empty="No rows" />;

@@ -10,12 +10,14 @@ import { href, useParam } from "../../lib/route";
 import { Store, useStore } from "../../lib/store";
 import { Card, Empty, Filter, Problem, Segments, Try } from "../../ui/basics";
 import { Form, openDialog } from "../../ui/dialogs";
+import { setText } from "../../ui/editor";
 import { Table } from "../../ui/Table";
 import { Connection, history } from "./Connection";
-import { createEditor, setText } from "./editor";
+import { createCommandLine } from "./editor";
 import { Result } from "./Result";
 
-const DESTRUCTIVE = /^(flushall|flushdb|shutdown|cluster reset|ws drop|mq drop .* force$|ft\.dropindex .* dd$)/i;
+const DESTRUCTIVE =
+  /^(flushall|flushdb|shutdown|cluster (reset|forget|flushslots)|graph\.delete|ws drop|mq drop .* force$|ft\.dropindex .* dd$)/i;
 const COMMANDS_MAX = 10_000;
 
 let opened = 0;
@@ -107,13 +109,14 @@ function runText(view: EditorView, tab: Connection) {
   const send = () => {
     commands.forEach((command) => tab.run(command));
     setText(view, "");
+    view.focus();
   };
   const destructive = commands.map(formatCommand).find((line) => DESTRUCTIVE.test(line));
   if (!destructive) return send();
   openDialog(
     "Run this command?",
     <Form danger action="Run" onSubmit={send}>
-      <p>It deletes data or stops the node, and cannot be undone.</p>
+      <p>It deletes data or stops the node, and cannot be undone. In a cluster, FLUSHALL and FLUSHDB empty all nodes.</p>
       <code>{clip(destructive)}</code>
     </Form>,
   );
@@ -135,7 +138,7 @@ function Prompt({ tab }: { tab: Connection }) {
     }
   });
   useEffect(() => {
-    if (parent.current) editor.current = createEditor(parent.current, () => run.current(), setLine);
+    if (parent.current) editor.current = createCommandLine(parent.current, () => run.current(), setLine);
     editor.current?.focus();
     return () => editor.current?.destroy();
   }, [run]);
@@ -143,6 +146,7 @@ function Prompt({ tab }: { tab: Connection }) {
   useEffect(() => {
     if (suggested === null || !editor.current) return;
     setText(editor.current, suggested);
+    editor.current.focus();
     location.replace(href("console"));
   }, [suggested]);
   return (

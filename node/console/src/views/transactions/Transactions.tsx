@@ -1,24 +1,30 @@
 import { call } from "../../lib/api";
+import { sumInfo, useNodes } from "../../lib/cluster";
 import { count, duration, percent, size } from "../../lib/format";
 import { useQuery } from "../../lib/hooks";
-import { type Fields, parseInfo } from "../../lib/live";
 import { num, record } from "../../lib/reply";
 import { href } from "../../lib/route";
 import { Card, Facts, Loaded, Page, Tile } from "../../ui/basics";
+import { NodeChoice, useChosenNode } from "../../ui/nodes";
 import { Clients } from "../activity/Clients";
 
 const EXAMPLE = "TXN BEGIN\nINCRBY example:stock 3\nGET example:stock\nTXN ABORT";
 
 export default function Transactions() {
-  const info = useQuery(async () => parseInfo(await call("INFO", "txn")), [], 1000);
+  const info = useNodes([["INFO", "txn"]], 1000, useChosenNode());
   const limits = useQuery(async () => record(await call("CONFIG", "GET", "txn-*")));
   return (
     <Page
       title="Transactions"
       hint="TXN BEGIN … TXN COMMIT"
-      actions={<a href={href("console", { command: EXAMPLE })}>Try one in the console</a>}
+      actions={
+        <>
+          <a href={href("console", { command: EXAMPLE })}>Try one in the console</a>
+          <NodeChoice />
+        </>
+      }
     >
-      <Loaded query={info}>{(fields) => <Counters info={fields} />}</Loaded>
+      <Loaded query={info}>{(from) => <Counters info={sumInfo(from)} />}</Loaded>
       <Clients title="Open transactions" flag="X" empty="No transaction is open" />
       <Card title="Limits" span={6} actions={<a href={href("settings", { filter: "txn-" })}>Change</a>}>
         <Loaded query={limits}>
@@ -41,12 +47,12 @@ export default function Transactions() {
   );
 }
 
-function Counters({ info }: { info: Fields }) {
+function Counters({ info }: { info: Record<string, number> }) {
   const [commits, conflicts] = [Number(info.txn_commits), Number(info.txn_conflicts)];
   return (
     <>
       <Tile label="Open" value={count(Number(info.txn_open))} detail={`holding ${size(Number(info.txn_used_memory))}`} />
-      <Tile label="Committed" value={count(commits)} detail="on this node" />
+      <Tile label="Committed" value={count(commits)} detail="since the start" />
       <Tile
         label="Conflicts"
         value={count(conflicts)}
