@@ -1,3 +1,5 @@
+/* node/http/commands.c: turns JSON arrays into RESP commands, and serves /api/v1/command and
+ * /api/v1/batch. It runs on the thread of the HTTP connection. */
 #include "node/http/http_priv.h"
 
 #include "node/commands.h"
@@ -8,7 +10,8 @@
 
 json_t *http_json_parse(struct bytes text, json_error_t *error_out)
 {
-    (void)fields_skip(&text, "\xef\xbb\xbf"); /* the byte order mark of a file saved on Windows */
+    /* A file saved on Windows may begin with a byte order mark. */
+    (void)fields_skip(&text, "\xef\xbb\xbf");
     return json_loadb(text.len > 0 ? (const char *)text.data : "", text.len, JSON_ALLOW_NUL,
                       error_out);
 }
@@ -56,7 +59,8 @@ static bool read_argument(const json_t *word, struct buf *out)
     return true;
 }
 
-/* Commands that would change the user behind the login's back, or break the rule of one RESP3 reply for each. */
+/* Refuses commands that would switch the user without a login, or that do not get exactly one
+ * RESP3 reply. */
 static const char *why_refused(const struct http_command *c, bool lasting)
 {
     if ((c->traits & TRAIT_SETS_USER) || ((c->traits & TRAIT_HANDSHAKE) && c->argc > 1))
@@ -99,7 +103,7 @@ const char *http_command_encode(const json_t *words, bool lasting, struct buf *o
     return why;
 }
 
-/* A node that stands alone is its whole cluster, so it only checks the word. */
+/* Applies "scope". A node outside a cluster has all keys, so it only checks the word. */
 static bool select_scope(struct exchange *x)
 {
     struct resp_value reply;
@@ -120,7 +124,8 @@ bool http__cover_cluster(struct exchange *x)
     return http__good_reply(x, &reply);
 }
 
-/* Waits for the answer, so that no command runs in database 0 because SELECT failed. */
+/* This waits for the reply to SELECT, so that no command runs in database 0 after SELECT has
+ * failed. */
 bool http__select_db(struct exchange *x)
 {
     char number[NUM_I64_TEXT_MAX];

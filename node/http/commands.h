@@ -1,4 +1,5 @@
-/* node/http/commands.h: commands as the admin port gets them: JSON arrays. */
+/* node/http/commands.h: commands in the form in which the admin port receives them, as JSON
+ * arrays. Any thread may use it. */
 #ifndef MOON_NODE_HTTP_COMMANDS_H
 #define MOON_NODE_HTTP_COMMANDS_H
 
@@ -7,19 +8,21 @@
 #include "shard/base/buf.h"
 
 struct http_command {
-    const char *name;      /* in the registry, as "config|set"; "" if it is unknown */
-    uint32_t argc, traits; /* enum cmd_trait */
-    bool subscribes;       /* or unsubscribes: it is answered by pushes */
+    const char *name;      /* The full name, such as "config|set"; empty for an unknown command. */
+    uint32_t argc, traits; /* The traits are bits of enum cmd_trait. */
+    bool subscribes;       /* It subscribes or unsubscribes, so pushes answer it. */
 };
-/* Appends it to `out` as RESP. `lasting`: the connection can carry pushes. NULL, or why it is refused. */
+/* Appends the command to `out` as RESP. `lasting` says that the connection can carry pushes.
+ * Returns NULL, or the reason for refusing the command. */
 const char *http_command_encode(const json_t *words, bool lasting, struct buf *out,
                                 struct http_command *command_out);
-/* Parsed JSON takes up to 80 times its text. This estimates how much, without parsing. */
+/* Estimates the memory that the parsed JSON will take, which can be 80 times the size of its
+ * text. */
 size_t http_json_bytes(struct bytes text);
 #define HTTP_JSON_BYTES_MAX (96u << 20)
-/* The caller owns the result. NULL: see *error_out. */
+/* The caller owns the result. On failure it returns NULL and fills *error_out. */
 json_t *http_json_parse(struct bytes text, json_error_t *error_out);
-/* Of a member that is a string; else `preset`. */
+/* Returns the text of a member, or `preset` if the member is missing or is not a string. */
 struct bytes http_json_text(const json_t *object, const char *name, const char *preset);
 
 #endif

@@ -1,4 +1,6 @@
-/* Server-sent events. Worker 0 notes a few counters every second, so that a page just opened has full charts. */
+/* node/http/events.c: /api/v1/events, a stream of server-sent events on its connection's thread.
+ * Worker 0 also records a few counters every second, so that a page has full charts as soon as
+ * it opens. */
 #include "node/http/http_priv.h"
 
 #include "node/worker.h"
@@ -40,12 +42,12 @@ void http__take_sample(struct worker *w, int64_t now_ms)
             sample[KEYS] += db_count(s->ks, (uint8_t)db);
     }
     if (pthread_mutex_trylock(&history_lock) != 0)
-        return; /* a gap is better than a shard that waits */
+        return; /* Skip the sample, because a shard must not wait. */
     memcpy(history[samples_taken++ % HISTORY_SAMPLES], sample, sizeof sample);
     pthread_mutex_unlock(&history_lock);
 }
 
-/* Leaves the object open. */
+/* Appends the values as a JSON object without its closing brace. */
 static void add_values(struct buf *out, const uint64_t *sample)
 {
     for (int i = 0; i < VALUES; i++)
@@ -80,14 +82,16 @@ static void add_event(struct buf *out, struct bytes info)
     buf_addf(out, "}\n\n");
 }
 
-/* The last event of any stream. Others send it too, so that many consoles cost the shards about one INFO a second. */
+/* The newest event of any stream. Other streams reuse it, so that many consoles together cost
+ * about one INFO a second. */
 static struct {
     pthread_mutex_t lock;
     struct buf event;
     int64_t taken_ms;
 } newest = {.lock = PTHREAD_MUTEX_INITIALIZER, .event.tag = MEM_NODE};
 
-/* *taken_ms: of this stream's last sample. */
+/* Appends a sample to x->body. *taken_ms is the time of this stream's last sample, and is
+ * updated. */
 static bool add_sample(struct exchange *x, int64_t *taken_ms)
 {
     struct resp_value info;
@@ -97,7 +101,7 @@ static bool add_sample(struct exchange *x, int64_t *taken_ms)
                   newest.taken_ms > now_ms - 2 * (int64_t)INTERVAL_MS;
     pthread_mutex_unlock(&newest.lock);
     x->deadline_ms = now_ms + HTTP_COMMANDS_MS;
-    /* An INFO of no section still shows that the user has the right to see it. */
+    /* INFO of an unknown section is cheap, and still checks that the user may run INFO. */
     LINK_ADD(&x->upstream, BYTES_LIT("INFO"), bytes_of(shared ? "none" : "everything"));
     if (!http__good_reply(x, &info)) return false;
     if (http__refuses_tenant(x, info.text)) return false;
@@ -113,7 +117,8 @@ static bool add_sample(struct exchange *x, int64_t *taken_ms)
     return true;
 }
 
-/* A sample is taken only when the last one has left: nothing piles up for a slow reader. */
+/* The next sample is taken only after the last one was sent, so nothing piles up for a slow
+ * reader. */
 void http__events(struct exchange *x)
 {
     int64_t taken_ms = http__now_ms();

@@ -1,8 +1,9 @@
-/* The console's files, which the script `embed` has put into the binary. */
+/* node/http/files.c: serves the console's files, which the script `embed` has put into the
+ * binary, on the connection's thread. */
 #include "node/http/http_priv.h"
 
-struct console_file { /* `embed` writes this layout */
-    const char *path; /* NULL ends the table */
+struct console_file { /* The script `embed` writes this layout. */
+    const char *path; /* NULL ends the table. */
     struct bytes plain, gzip, brotli;
 };
 extern const struct console_file console_files[];

@@ -1,4 +1,6 @@
-/* | FIN, 3 reserved bits, opcode | masked, length or 126 or 127 | length in 0, 2 or 8 bytes | mask | payload | */
+/* node/http/frame.c: parses and writes WebSocket frames. A frame consists of a byte with FIN,
+ * three reserved bits and the opcode; a byte with the mask bit and a length, or 126 or 127; a
+ * longer length in 0, 2 or 8 bytes; the mask; and the payload. */
 #include "node/http/frame.h"
 
 #define FIN 0x80

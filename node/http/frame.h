@@ -1,4 +1,5 @@
-/* node/http/frame.h: the frames of a WebSocket (RFC 6455), server's side, without extensions. */
+/* node/http/frame.h: the server's side of WebSocket frames (RFC 6455), without extensions. It
+ * keeps no state. */
 #ifndef MOON_NODE_HTTP_FRAME_H
 #define MOON_NODE_HTTP_FRAME_H
 
@@ -15,12 +16,12 @@ enum ws_opcode {
 enum ws_parsed { WS_WHOLE, WS_PARTIAL, WS_MALFORMED, WS_TOO_BIG };
 struct ws_frame {
     uint8_t opcode;
-    bool last; /* of its message */
+    bool last; /* It is the last frame of its message. */
     struct bytes payload;
     size_t wire_bytes;
 };
 
-/* The frame at the start of `in`. A whole one is unmasked where it lies. */
+/* Parses the frame at the start of `in`. A whole frame is unmasked in place. */
 enum ws_parsed ws_frame_parse(uint8_t *in, size_t len, size_t payload_max, struct ws_frame *out);
 void ws_frame_add(struct buf *out, enum ws_opcode opcode, struct bytes payload);
 

@@ -1,4 +1,5 @@
-/* What keeps web pages and floods away from the admin port, whether or not there is a password. */
+/* node/http/guard.c: the checks of Host, Origin and request rate, which apply with or without a
+ * password. They run on the connection's thread. */
 #include "node/http/http_priv.h"
 
 #include <math.h>
@@ -10,15 +11,16 @@
 #include "shard/base/hash.h"
 #include "shard/rt/sock.h"
 
-#define BUCKETS 4096u /* addresses that share one share their limit */
+#define BUCKETS 4096u /* Addresses that hash to one bucket share their limit. */
 #define BURST_MS 2000.0
 #define FAILED_LOGIN_MS 200.0
 
-/* A leaky bucket: a request adds its share of a second, and time drains it. Stored is when it will be empty. */
+/* These are leaky buckets: a request adds its share of a second, and time drains it. Each stores
+ * the time at which it will be empty. */
 static double empty_at_ms[BUCKETS], logins_empty_at_ms[BUCKETS];
 static pthread_mutex_t buckets_lock = PTHREAD_MUTEX_INITIALIZER;
 
-/* "name:80" → "name", "[::1]:80" → "::1". */
+/* Turns "name:80" into "name", and "[::1]:80" into "::1". */
 static struct bytes without_port(struct bytes authority)
 {
     return fields_cut(&authority, fields_skip(&authority, "[") ? ']' : ':');
@@ -29,7 +31,7 @@ static uint64_t address_of(const struct exchange *x)
     return hash_bytes(without_port(bytes_of(x->stream->peer)));
 }
 
-/* False: the bucket is full. Then only what is `forced` is added. */
+/* Returns false if the bucket is full. A full bucket is charged only if `forced` is set. */
 static bool charge(double *bucket, double ms, double burst_ms, bool forced)
 {
     double now_ms = (double)http__now_ms();
@@ -62,7 +64,8 @@ void http__count_failed_login(const struct exchange *x)
     if (x->policy.rate_limit > 0) (void)charge(login_bucket_of(x), FAILED_LOGIN_MS, BURST_MS, true);
 }
 
-/* Of a setting whose items stand between blanks or commas. Empty: no more. */
+/* Returns the next item of a setting whose items are separated by blanks or commas. It is empty
+ * at the end. */
 static struct bytes next_item(const char **list)
 {
     *list += strspn(*list, " ,");
@@ -71,7 +74,8 @@ static struct bytes next_item(const char **list)
     return item;
 }
 
-/* The owner of a foreign name can point it at this machine, and his pages then count as the console's own. */
+/* This prevents DNS rebinding: the owner of another name could point it at this machine, and
+ * that site's pages would then have the console's origin. */
 static bool is_known_host(const struct exchange *x, struct bytes name)
 {
     char text[256], own[256] = "";
@@ -95,7 +99,8 @@ static bool is_listed_origin(const char *list, struct bytes origin)
     return false;
 }
 
-/* A proxy in front may have added TLS; none takes it away. */
+/* An https origin is accepted on a plain port, because a proxy in front may have added TLS. The
+ * reverse is refused. */
 static bool is_own_origin(struct bytes origin, struct bytes host)
 {
     return (fields_skip(&origin, "https://") ||

@@ -1,4 +1,5 @@
-/* Probes. "Alive" asks no shard, for a restart helps neither a busy node nor one that is loading. */
+/* node/http/health.c: the probes, on the connection's thread. The liveness probe asks no shard,
+ * because a restart helps neither a busy node nor one that is loading. */
 #include "node/http/http_priv.h"
 
 #include "node/node.h"
@@ -28,7 +29,8 @@ void http__health(struct exchange *x)
     http__respond(x, 200, HTTP_TEXT, BYTES_LIT("OK\n"));
 }
 
-/* Into x->body. False: refused. */
+/* Writes the reasons why the node is not ready into x->body. Returns false if it has refused the
+ * request. */
 static bool find_reasons(struct exchange *x)
 {
     if (node_loading()) {

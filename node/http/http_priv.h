@@ -1,5 +1,6 @@
-/* node/http/http_priv.h: what the files of the admin port ask of each other. All runs on the thread of one
- * connection unless said. Deadlines are in http__now_ms(). */
+/* node/http/http_priv.h: what the files of the admin port share. Everything runs on the thread
+ * of one HTTP connection unless its comment names another. Deadlines are times of
+ * http__now_ms(). */
 #ifndef MOON_NODE_HTTP_HTTP_PRIV_H
 #define MOON_NODE_HTTP_HTTP_PRIV_H
 
@@ -19,13 +20,15 @@
 
 struct http_stream {
     int fd;
-    struct tls *tls; /* NULL: plain */
-    struct buf in;   /* received and decrypted */
+    struct tls *tls; /* NULL without TLS. */
+    struct buf in;   /* Bytes received and decrypted. */
     char peer[64], local[64];
     bool loopback, serves_probe;
-    /* Who holds this connection busy: a hash of the user's name, or 0. */
+    /* A hash of the name of the user whose request is in progress, or 0. */
     _Atomic uint64_t holder;
-    _Atomic int64_t idle_since_ms; /* 0 while a worker serves it. A full port drops the oldest */
+    /* It is 0 while a worker serves the connection. A full port closes the connection that has
+     * been idle longest. */
+    _Atomic int64_t idle_since_ms;
 };
 
 struct http_credentials {
@@ -33,7 +36,7 @@ struct http_credentials {
     enum { HTTP_ANONYMOUS, HTTP_PASSWORD, HTTP_SECRET, HTTP_NODE } kind;
     char user[256];
     char password_hash[SHA256_TEXT];
-    char token[HTTP_TOKEN_CHARS + 1]; /* empty: no session */
+    char token[HTTP_TOKEN_CHARS + 1]; /* Empty without a session. */
 };
 
 /* One request and its response. */
@@ -42,76 +45,86 @@ struct exchange {
     struct http_request request;
     struct http_policy policy;
     struct http_credentials who;
-    json_t *json;             /* the body of a POST: an object */
-    struct link upstream;     /* to a worker, as `who` */
-    int64_t deadline_ms;      /* for its replies */
-    struct buf headers, body; /* of the response */
+    json_t *json;             /* The body of a POST, which is always an object. */
+    struct link upstream;     /* The connection to a worker, logged in as `who`. */
+    int64_t deadline_ms;      /* Replies must arrive by then. */
+    struct buf headers, body; /* The response being built. */
     bool cacheable, streaming;
-    bool keep_alive; /* the response has left, and another request may follow */
+    bool keep_alive; /* The response was sent, and another request may follow. */
 };
 
 /* ---- server.c */
 int64_t http__now_ms(void);
-/* Waits for one or two sockets. 1: see their revents; 0: the deadline has passed; -1: the node stops. */
+/* Waits for up to two sockets. Returns 1 if one is ready, 0 at the deadline, and -1 if the node
+ * is stopping. */
 int http__poll(struct pollfd *fds, uint32_t count, int64_t deadline_ms);
 
-/* Before a request goes to a worker. False: its user, or all users together, hold too many connections already. */
+/* Counts a request before it goes to a worker. Returns false if its user, or all users together,
+ * hold too many connections. */
 bool http__enter(struct http_stream *s, const char *user);
 void http__leave(struct http_stream *s);
 
-/* ---- stream.c. False: the connection is of no more use. */
-bool http__receive(struct http_stream *s, int64_t deadline_ms); /* may add nothing to s->in */
+/* ---- stream.c. These return false if the connection can no longer be used. */
+/* It may succeed without adding to s->in. */
+bool http__receive(struct http_stream *s, int64_t deadline_ms);
 bool http__send(struct http_stream *s, struct bytes data);
 bool http__peer_left(const struct http_stream *s);
-void http__finish(struct http_stream *s); /* frees all but the descriptor */
+void http__finish(struct http_stream *s); /* Frees everything but the descriptor. */
 
-/* ---- routes.c. Reads and answers one request. True: another may follow. */
+/* ---- routes.c. Reads and answers one request. Returns true if another may follow. */
 bool http__exchange(struct http_stream *s);
 
 /* ---- response.c */
 #define HTTP_JSON "application/json"
 #define HTTP_TEXT "text/plain; charset=utf-8"
 void http__respond(struct exchange *x, int status, const char *type, struct bytes body);
-void http__respond_json(struct exchange *x); /* 200 and x->body */
-/* Only the head: the caller sends what follows, until the connection ends. */
+void http__respond_json(struct exchange *x); /* Sends x->body with status 200. */
+/* Sends only the head. The caller sends the rest, until the connection ends. */
 bool http__begin_stream(struct exchange *x, int status);
-/* Always false, so that a check can end in `return http__refuse(…)`. */
+/* Sends an error response. It always returns false, so that a check can end in `return
+ * http__refuse(…)`. */
 bool http__refuse(struct exchange *x, int status, const char *fmt, ...) PRINTF_LIKE(3, 4);
 
-/* ---- Checks. False: the request was refused, and has its response. */
+/* ---- Checks. Each returns false if it has refused the request and sent the response. */
 bool http__guard(struct exchange *x);
-/* Failed logins are limited for each pair of address and user name, so they keep nobody else out. */
+/* Failed logins are limited for each pair of address and user name, so they do not lock out
+ * other users. */
 bool http__may_try_login(struct exchange *x);
 void http__count_failed_login(const struct exchange *x);
-bool http__log_in(struct exchange *x);        /* opens x->upstream as whom the request names */
+bool http__log_in(struct exchange *x); /* Opens x->upstream as the user whom the request names. */
 bool http__select_db(struct exchange *x);     /* Applies "db" and "scope" of the body. */
 bool http__cover_cluster(struct exchange *x); /* Acts as "scope": "cluster" does. */
-bool http__session_is_over(const struct exchange *x); /* it had one, which has ended since */
+/* Returns true if the request had a session that has since ended. */
+bool http__session_is_over(const struct exchange *x);
 
 /* ---- upstream.c */
 enum http_admission { HTTP_ADMITTED, HTTP_DENIED, HTTP_PROTECTED, HTTP_UNAVAILABLE };
-/* Opens x->upstream as x->who. With HTTP_UNAVAILABLE the request has its response. */
+/* Opens x->upstream as x->who. If it returns HTTP_UNAVAILABLE, it has sent the response. */
 enum http_admission http__connect(struct exchange *x);
-/* Sends what was added to x->upstream, and waits for one reply, which stays until the next. False: refused. */
+/* Sends the commands that were added to x->upstream and waits for one reply, which is valid
+ * until the next call. Returns false if it has refused the request. */
 MUST_CHECK bool http__reply(struct exchange *x, struct resp_value *out);
-/* The same, and an error reply refuses the request, too. */
+/* Works like http__reply(), but an error reply also refuses the request. */
 MUST_CHECK bool http__good_reply(struct exchange *x, struct resp_value *out);
 bool http__refuse_large_reply(struct exchange *x);
-/* For callers with a loop of their own: what to wait for; send and receive (false: the connection has ended, or its
- * reply is too large); the next reply (1: whole, 0: not yet, -1: HTTP_UNREADABLE). */
+/* The next three functions are for callers with a poll loop of their own. The first tells what
+ * to wait for. The second sends and receives, and returns false if the connection has ended or a
+ * reply is too large. The third returns 1 for a whole reply, 0 if more must arrive, and -1 for
+ * the case that HTTP_UNREADABLE describes. */
 #define HTTP_UNREADABLE                                                                            \
     "The reply is nested over 64 deep, or has a line over 64 KiB. Use a Redis client."
 struct pollfd http__upstream_events(const struct link *l);
 bool http__upstream_pump(struct link *l);
 int http__upstream_take(struct link *l, struct resp_value *out);
 
-/* ---- health.c. Appends INFO and, in a cluster, CLUSTER INFO. False: refused. */
+/* ---- health.c. Appends INFO and, in a cluster, CLUSTER INFO. Returns false if it has refused
+ * the request. */
 bool http__read_info(struct exchange *x, const char *section, struct buf *out);
 
-/* True if that INFO is the short one that a workspace gets; the request was refused then. */
+/* Refuses the request and returns true if this INFO is the short form that a workspace gets. */
 bool http__refuses_tenant(struct exchange *x, struct bytes info);
 
-/* ---- events.c, on a worker, once a second */
+/* ---- events.c. Every worker calls this once a second. */
 struct worker;
 void http__take_sample(struct worker *w, int64_t now_ms);
 

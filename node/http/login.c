@@ -1,5 +1,6 @@
-/* Who a request is. A session remembers a user's name and the hash of the password he gave; a worker checks both anew
- * for every request, so a changed password or a deleted user ends it. Sessions live in memory only. */
+/* node/http/login.c: finds the user of a request, on the connection's thread. A session keeps a
+ * user's name and the hash of the password. A worker checks both again for every request, so a
+ * changed password or a deleted user ends the session. Sessions live in memory only. */
 #include "node/http/http_priv.h"
 
 #include <pthread.h>
@@ -9,8 +10,8 @@
 #include "shard/base/rng.h"
 #include "shard/rt/cipher.h"
 
-#define SESSIONS_MAX 1024u /* one more ends the oldest */
-/* Browsers share cookies between the ports of a host. */
+#define SESSIONS_MAX 1024u /* One more session ends the oldest. */
+/* The name includes the port, because browsers share cookies between the ports of a host. */
 #define COOKIE_NAME "moon_session_%u"
 
 static struct http_session {
@@ -19,7 +20,8 @@ static struct http_session {
 } sessions[SESSIONS_MAX];
 static pthread_mutex_t sessions_lock = PTHREAD_MUTEX_INITIALIZER;
 
-/* Under the lock. The time it takes says nothing about how much of a token is right. */
+/* The caller holds the lock. The comparison takes the same time however much of a token is
+ * right. */
 static struct http_session *find_session(struct bytes token)
 {
     int64_t now_ms = http__now_ms();
@@ -125,7 +127,8 @@ static bool read_basic(struct bytes encoded, struct http_credentials *out)
     return ok;
 }
 
-/* False: the Authorization header names nobody. A stale cookie counts as none: browsers keep it over a restart. */
+/* Returns false if the Authorization header is invalid. A stale cookie is ignored, because
+ * browsers keep cookies over a restart of the node. */
 static bool read_credentials(struct exchange *x)
 {
     struct bytes given = http_request_header(&x->request, "Authorization");

@@ -1,4 +1,5 @@
-/* /metrics in Prometheus's text format. A shard answers one INFO; all else is done on the connection's thread. */
+/* node/http/metrics.c: /metrics in Prometheus's text format. A worker answers one INFO, and
+ * everything else is done on the connection's thread. */
 #include "node/http/http_priv.h"
 
 #include <ctype.h>
@@ -9,7 +10,8 @@
 #include "node/worker.h"
 
 #define SAME ""
-#define MEMORY_KIND "resident_" /* begins the fields of INFO that add up to the resident size */
+/* The fields of INFO with this prefix add up to the resident size. */
+#define MEMORY_KIND "resident_"
 
 static const struct metric {
     const char *field, *name, *redis_name, *help;
@@ -42,7 +44,8 @@ static void begin_sample(struct family *f)
     buf_addf(f->out, "%s_%s", f->prefix, f->name);
 }
 
-/* Scripts choose the names of errors. One byte that is not UTF-8 would lose the whole scrape. */
+/* Escapes the value, because scripts choose the names of errors, and one byte that is not UTF-8
+ * would make Prometheus drop the whole scrape. */
 static void add_label(struct buf *out, char before, const char *name, struct bytes value)
 {
     buf_addf(out, "%c%s=\"", before, name);
@@ -69,7 +72,8 @@ static void add_labelled(struct family *f, const char *label, struct bytes text,
     buf_addf(f->out, "} %.15g\n", value);
 }
 
-/* Without a prefix to take off, the lines are those that begin with the label's name: db="db0". */
+/* Adds a sample for each line of INFO with the metric's prefix. If it has no prefix, the lines
+ * are those that begin with the label's name, as in db="db0". */
 static void add_items(struct family *f, const struct metric *m, struct bytes info)
 {
     bool whole_name = m->field[0] == 0;
@@ -81,7 +85,7 @@ static void add_items(struct family *f, const struct metric *m, struct bytes inf
                          fields_item(list, m->item) * m->factor);
     }
     if (whole_name && !f->begun)
-        add_labelled(f, m->label, BYTES_LIT("db0"), 0); /* INFO omits empty ones */
+        add_labelled(f, m->label, BYTES_LIT("db0"), 0); /* INFO omits empty databases. */
 }
 
 static void add_metric(struct family *f, const struct metric *m, struct bytes info)
@@ -138,7 +142,8 @@ static void add_other_fields(struct buf *out, struct bytes info)
         bool is_id = value.len > NUM_I64_TEXT_MAX || strstr(field, "sha1") != NULL;
         if (is_id || !num_parse_double(value, &number) || has_metric(name)) continue;
         if (fields_text(info, field).len == 0)
-            add_labelled(&f, "field", name, number); /* else it comes again */
+            /* A field that occurs again is reported at its last occurrence. */
+            add_labelled(&f, "field", name, number);
     }
 }
 
@@ -187,7 +192,9 @@ static void add_durations(struct buf *out)
             if (one != NULL) stat_merge(&sum, one);
         }
         if (sum.count == 0) continue;
-        unsigned long long count = 0; /* from the buckets: the shards went on counting meanwhile */
+        /* The count comes from the buckets, because the shards went on counting during the
+         * merge. */
+        unsigned long long count = 0;
         for (size_t k = 0; k < STAT_BUCKETS; k++)
             count += sum.bucket[k];
         for (size_t k = 0; k < COUNT_OF(edges_s); k++)

@@ -147,6 +147,12 @@ static bool add_login(struct exchange *x, struct child *c)
 {
     char hash[SHA256_TEXT];
     struct bytes password = http_json_text(x->json, "password", "");
+    /* console-auth-secret stands for the default user, whose password only the request can give. */
+    if (x->who.kind == HTTP_SECRET && password.len > 0 &&
+        !bytes_equal(password, bytes_of(http_opts.secret))) {
+        child_add(c, "--user=default");
+        child_set_password(c, password);
+    }
     if (x->who.kind != HTTP_PASSWORD) return true;
     sha256_text(password, hash);
     if (memcmp(hash, x->who.password_hash, sizeof hash) != 0) {
@@ -176,7 +182,7 @@ static bool add_words(struct exchange *x, struct child *c, const struct action *
 
 /* ---- the routes */
 
-static void respond(struct exchange *x, struct child *c)
+static void add_answer(struct exchange *x, struct child *c)
 {
     char place[1024];
     backup_place(place, sizeof place);
@@ -195,7 +201,7 @@ void http__operation_show(struct exchange *x)
     if (!may_operate(x)) return;
     pthread_mutex_lock(&lock);
     if (current != NULL && x->request.parser.method == HTTP_DELETE) child_cancel(current);
-    respond(x, current);
+    add_answer(x, current);
     pthread_mutex_unlock(&lock);
     http__respond_json(x);
 }
@@ -222,7 +228,7 @@ static void start_change(struct exchange *x, struct child *c, const struct actio
     bool busy = current != NULL && !child_has_ended(current);
     if (!busy) forget_current();
     int error = busy ? 0 : pthread_create(&current_thread, NULL, run_change, c);
-    if (!busy && error == 0) respond(x, current = c);
+    if (!busy && error == 0) add_answer(x, current = c);
     pthread_mutex_unlock(&lock);
     if (busy || error != 0) child_free(c);
     if (busy) {
@@ -256,7 +262,7 @@ void http__operation_begin(struct exchange *x)
         child_free(c);
     } else if (json_is_true(dry_run) || (a->flags & ONLY_READS)) {
         child_run(c, x->deadline_ms);
-        respond(x, c);
+        add_answer(x, c);
         child_free(c);
         http__respond_json(x);
     } else {

@@ -1,4 +1,5 @@
-/* Power iteration on the rows themselves, so no dim × dim matrix is needed. Each axis found is subtracted from them. */
+/* node/http/pca.c: power iteration on the rows themselves, which needs no dim × dim matrix. Each
+ * axis that is found is subtracted from the rows. */
 #include "node/http/pca.h"
 
 #include <math.h>
@@ -7,8 +8,8 @@
 #include "shard/base/rng.h"
 
 #define ROUNDS_MAX 50
-#define SETTLED 1e-7     /* 1 − the cosine between the axes of two rounds */
-#define NEGLIGIBLE 1e-12 /* of the whole variance: what is left is rounding */
+#define SETTLED 1e-7     /* The limit for 1 minus the cosine between the axes of two rounds. */
+#define NEGLIGIBLE 1e-12 /* Below this share of the variance, only rounding errors are left. */
 
 static double dot(const double *a, const double *b, size_t n)
 {
@@ -55,7 +56,7 @@ struct pca pca_fit(struct arena *arena, double *rows, size_t count, size_t dim)
     struct pca p = {.dim = dim, .mean = zeros(arena, dim)};
     struct rng rng;
     rng_seed(&rng, 1);
-    for (size_t i = 0; i < count; i++) /* a running mean is exact where all rows are equal */
+    for (size_t i = 0; i < count; i++) /* A running mean is exact if all rows are equal. */
         for (size_t k = 0; k < dim; k++)
             p.mean[k] += (rows[i * dim + k] - p.mean[k]) / (double)(i + 1);
     for (size_t i = 0; i < count; i++)

@@ -1,5 +1,7 @@
-/* The vectors of an index as points, read by the user's own commands. The axes come from a sample; then all vectors
- * pass by once. Holding them all would count against maxmemory, and could evict keys. */
+/* node/http/projection.c: /api/v1/projection, the principal components of the vectors of an
+ * index. It runs on the connection's thread and reads with the user's own commands. It fits the
+ * axes to a sample and then projects each vector as it arrives, because holding all vectors
+ * would count against maxmemory and could evict keys. */
 #include "node/http/http_priv.h"
 
 #include <math.h>
@@ -15,8 +17,8 @@
 #define LABEL_BYTES_MAX 256u
 
 struct document {
-    struct bytes key, label; /* label.data NULL: none */
-    bool placed; /* false: it was deleted or changed meanwhile, or another node has it */
+    struct bytes key, label; /* label.data is NULL if there is no label. */
+    bool placed;             /* False if the document was deleted or changed meanwhile. */
     double point[PCA_AXES];
 };
 struct projection {
@@ -102,7 +104,7 @@ static bool find_keys(struct projection *p)
     return true;
 }
 
-/* Into p->vector. */
+/* Decodes the blob into p->vector. */
 static bool decode(struct projection *p, struct bytes blob)
 {
     double length;
@@ -126,13 +128,14 @@ static void place(struct projection *p, struct document *d, const struct resp_va
     struct bytes text = label->text;
     while (text.len > LABEL_BYTES_MAX ||
            (text.len > 0 && text.len < label->text.len && (text.data[text.len] & 0xc0) == 0x80))
-        text.len--; /* not within a character */
+        text.len--; /* Do not cut inside a UTF-8 character. */
     if (!label->null) d->label = copy(p, text);
     pca_project(&p->pca, p->vector, d->point);
     d->placed = true;
 }
 
-/* The i-th of `count` documents, one from each stretch of the list, at no fixed place in it: data may be periodic. */
+/* Returns the i-th of `count` sampled documents. Each comes from its own stretch of the list, at
+ * a varying offset, because the data may be periodic. */
 static struct document *pick(const struct projection *p, size_t i, size_t count)
 {
     return &p->documents[i * p->count / count + (i * 0x9e3779b1u >> 16) % (p->count / count)];

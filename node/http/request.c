@@ -1,3 +1,5 @@
+/* node/http/request.c: feeds the bytes of a request to http-parser and to the strict checks, on
+ * the connection's thread. */
 #include "node/http/request.h"
 
 #include "shard/resp/fields.h"
@@ -9,7 +11,8 @@ static int on_target(http_parser *p, const char *at, size_t len)
     return 0;
 }
 
-/* Names and values come in pieces. Trailers are dropped: the checks have seen the head without them. */
+/* Names and values arrive in pieces. Trailers are dropped, because the checks have already seen
+ * the head without them. */
 static int add_to_headers(struct http_request *r, bool is_value, const char *at, size_t len)
 {
     if (r->progress != HTTP_IN_HEAD) return 0;
@@ -93,7 +96,8 @@ int http_request_parse(struct http_request *r, struct buf *in)
                                                    .on_headers_complete = on_part_done,
                                                    .on_body = on_body,
                                                    .on_message_complete = on_part_done};
-    if (in->len == 0) return 0; /* the parser would take it for the end of the stream */
+    /* The parser would take an empty input for the end of the stream. */
+    if (in->len == 0) return 0;
     bool in_head = r->progress == HTTP_IN_HEAD;
     http_parser_pause(&r->parser, 0);
     size_t used = http_parser_execute(&r->parser, &callbacks, (const char *)in->data, in->len);

@@ -1,3 +1,5 @@
+/* node/http/response.c: writes HTTP responses, with the security headers, on the connection's
+ * thread. */
 #include "node/http/http_priv.h"
 
 #include <stdarg.h>
@@ -10,7 +12,7 @@
     "Referrer-Policy: same-origin\r\n"                                                             \
     "Cross-Origin-Resource-Policy: same-origin\r\n"
 
-/* True: it has left, and the peer wants a body. */
+/* Returns true if the head was sent and the request expects a body. */
 static bool send_head(struct exchange *x, int status)
 {
     struct buf head;
@@ -33,7 +35,7 @@ bool http__begin_stream(struct exchange *x, int status)
 
 void http__respond(struct exchange *x, int status, const char *type, struct bytes body)
 {
-    if (x->streaming) return; /* too late for a status: the stream just ends */
+    if (x->streaming) return; /* The status was sent already, so the stream just ends. */
     x->keep_alive =
         x->request.progress == HTTP_BODY_DONE && http_should_keep_alive(&x->request.parser);
     buf_addf(&x->headers, "Content-Type: %s\r\nContent-Length: %zu\r\nConnection: %s\r\n", type,
@@ -58,7 +60,8 @@ bool http__refuse(struct exchange *x, int status, const char *fmt, ...)
     buf_addf(&x->body, "{\"error\":");
     to_json_text(&x->body, bytes_of(why));
     buf_addf(&x->body, "}\n");
-    /* Not Basic, though it is taken: browsers would put their own dialog over the console. */
+    /* Basic is accepted but not advertised, because browsers would show their own login dialog
+     * over the console. */
     if (status == 401) buf_addf(&x->headers, "WWW-Authenticate: Bearer realm=\"moon\"\r\n");
     http__respond(x, status, HTTP_JSON, buf_bytes(&x->body));
     return false;

@@ -1,19 +1,22 @@
-/* One request: head → guard → route → login → body → handler. The body comes after the login, so that strangers
- * cannot make the node hold much memory. */
+/* node/http/routes.c: the table of paths, and the steps of one request on its connection's
+ * thread: head, guard, route, login, body, handler. The body is read after the login, so that a
+ * client without credentials cannot make the node hold much memory. */
 #include "node/http/http_priv.h"
 
-#define IDLE_MS 75000 /* longer than the usual interval of a scrape or idle time of a proxy */
+#define IDLE_MS 75000 /* This exceeds the usual scrape interval and the idle time of a proxy. */
 #define HEAD_MS 10000
 #define BODY_MS 60000
 #define PUBLIC_BODY_BYTES_MAX (16u << 10)
 
 enum access {
-    PROBE, /* no checks: it comes by any name, and must not fail because others are over the rate limit */
+    /* A probe passes no checks: it may use any host name, and must not fail because of the rate
+     * limit. */
+    PROBE,
     PUBLIC,
     USER,
 };
 static const struct route {
-    const char *path; /* one that ends in '*' stands for all that begin so */
+    const char *path; /* A final '*' matches any rest. */
     enum http_method method;
     enum access access;
     http_handler *handler;
@@ -21,7 +24,8 @@ static const struct route {
     {"/healthz", HTTP_GET, PROBE, http__health},
     {"/livez", HTTP_GET, PROBE, http__health},
     {"/readyz", HTTP_GET, PROBE, http__ready},
-    {"/metrics", HTTP_GET, PUBLIC, http__metrics}, /* asks for the login itself, by a setting */
+    /* It checks the login itself, depending on a setting. */
+    {"/metrics", HTTP_GET, PUBLIC, http__metrics},
     {"/", HTTP_GET, PUBLIC, http__to_console},
     {"/ui", HTTP_GET, PUBLIC, http__to_console},
     {"/ui/*", HTTP_GET, PUBLIC, http__file},
@@ -125,7 +129,8 @@ static bool read_body(struct exchange *x)
     const struct http_request *r = &x->request;
     bool is_post = r->parser.method == HTTP_POST;
     struct bytes type = http_request_header(r, "Content-Type");
-    /* No form can send this type, and a script of another site has to ask first. */
+    /* An HTML form cannot send this type, and a script of another site needs a CORS preflight
+     * for it. */
     if (is_post && !bytes_is(fields_cut(&type, ';'), HTTP_JSON))
         return http__refuse(
             x, 415, "Send JSON with the header Content-Type: application/json (curl --json).");

@@ -1,4 +1,5 @@
-/* The listeners of the admin port, the thread that accepts, and a thread for each connection. */
+/* node/http/server.c: the listeners of the admin port, the thread that accepts, and a thread for
+ * each connection. */
 #include "node/http/http_priv.h"
 
 #include <errno.h>
@@ -14,14 +15,14 @@
 #include "shard/rt/tls.h"
 
 #define CONNECTIONS_MAX 256u
-/* Requests that wait for a worker, streams and WebSockets cannot be dropped for a new connection. So they never get all places,
- * and one user leaves some to the others. */
+/* A connection with a request in progress, a stream or a WebSocket cannot be closed to make
+ * room. So these never get all places, and one user gets only a part of them. */
 #define HELD_MAX 224u
 #define HELD_BY_ONE_MAX 128u
 #define STACK_BYTES (2u << 20)
-#define BIND_WAIT_MS 2000u      /* for the listener of a node that was killed just before */
-#define ACCEPT_PAUSE_MS 100     /* when no file descriptor is left */
-#define CERTIFICATE_AGE_MS 2000 /* then the next connection reads the files again */
+#define BIND_WAIT_MS 2000u      /* A node that was just killed may still hold the port. */
+#define ACCEPT_PAUSE_MS 100     /* The pause when no file descriptor is left. */
+#define CERTIFICATE_AGE_MS 2000 /* After this time the next connection reads the files again. */
 
 struct http_opts http_opts;
 
@@ -32,11 +33,11 @@ struct connection {
     struct http_stream stream;
 };
 
-/* Written by the main thread before the start, afterwards by the thread that accepts. */
+/* The main thread writes this before the start, and the accepting thread afterwards. */
 static struct {
-    struct pollfd listeners[CONFIG_BIND_MAX + 1]; /* behind the last one: stop[0] */
+    struct pollfd listeners[CONFIG_BIND_MAX + 1]; /* stop[0] follows the last listener. */
     uint32_t listener_count;
-    int stop[2]; /* [0] becomes readable when the node stops */
+    int stop[2]; /* stop[0] becomes readable when the node stops. */
     pthread_t thread;
     bool runs;
     struct tls_context *certificate;
@@ -81,7 +82,8 @@ bool http__enter(struct http_stream *s, const char *user)
         s->holder = 0;
         return false;
     }
-    /* A probe may be dropped too: many /readyz that wait for a busy shard must not keep /healthz out. */
+    /* A probe stays closable, so that many /readyz waiting for a busy shard cannot keep /healthz
+     * out. */
     s->idle_since_ms = s->serves_probe ? http__now_ms() : 0;
     return true;
 }
@@ -91,7 +93,7 @@ void http__leave(struct http_stream *s)
     s->holder = 0;
 }
 
-/* Files that cannot be used leave the certificate as it was. */
+/* Reads the certificate files. If they cannot be used, the previous certificate stays. */
 static bool read_certificate(void)
 {
     char why[400] = "out of memory";
@@ -137,7 +139,8 @@ static void join_connection(struct connection *c)
     c->joinable = false;
 }
 
-/* Else silent connections would keep the liveness probe out, and the node would be killed. NULL: all are being served. */
+/* Closes the connection that has been idle longest. Without this, silent connections would keep
+ * the liveness probe out, and the node would be killed. Returns NULL if all are being served. */
 static struct connection *drop_longest_idle(void)
 {
     struct connection *oldest = NULL;
@@ -172,7 +175,7 @@ static bool start_connection(int fd)
     struct connection *c = free_connection();
     if (c == NULL) return false;
     struct http_stream *s = &c->stream;
-    s->fd = fd; /* Field by field: other threads read `holder`. */
+    s->fd = fd; /* The fields are set one by one, because other threads read `holder`. */
     s->tls = NULL;
     s->loopback = sock_peer_is_loopback(fd);
     s->idle_since_ms = http__now_ms();
@@ -229,7 +232,8 @@ static void *accept_connections(void *unused)
     return NULL;
 }
 
-/* A node that is guarded by the rights of its Unix socket, or by client certificates, gets no other way in unasked. */
+/* A node that relies on the permissions of its Unix socket, or on client certificates, must not
+ * get another way in unless the user asks for it. */
 static bool serves_plain_loopback(void)
 {
     for (uint32_t i = 0; i < config.bind_count && config.port != 0; i++) {
@@ -288,7 +292,7 @@ static void close_listeners(void)
 void http_start(void)
 {
     if (server.listener_count == 0) return;
-    json_object_seed(0); /* before several threads use the library */
+    json_object_seed(0); /* This must happen before several threads use the library. */
     int error = -sock_pair(server.stop);
     if (error == 0) error = pthread_create(&server.thread, NULL, accept_connections, NULL);
     server.runs = error == 0;

@@ -1,4 +1,4 @@
-/* Settings of the admin port. */
+/* node/http/settings.c: the settings of the admin port. */
 #include "node/config/rows.h"
 #include "node/http/http.h"
 

@@ -1,4 +1,5 @@
-/* The socket of one connection, with or without TLS. */
+/* node/http/stream.c: reads and writes the socket of one connection, with or without TLS, on
+ * that connection's thread. */
 #include "node/http/http_priv.h"
 
 #include <errno.h>
@@ -10,7 +11,7 @@
 
 #define READ_BYTES 8192
 #define ENCRYPT_BYTES (64u << 10)
-#define STALL_MS 30000 /* a peer that takes nothing for so long is dropped */
+#define STALL_MS 30000 /* A peer that reads nothing for this long is dropped. */
 #define LINGER_MS 5000
 
 static bool wait_for(int fd, short events, int64_t deadline_ms)
@@ -31,7 +32,7 @@ static bool write_all(int fd, struct bytes data)
     return true;
 }
 
-/* Sends also what the handshake has to say. */
+/* It also sends any pending messages of the TLS handshake. */
 static bool write_encrypted(struct http_stream *s, struct bytes text)
 {
     const char *why;
@@ -78,7 +79,8 @@ bool http__peer_left(const struct http_stream *s)
     return wait_for(s->fd, POLLRDHUP, 0);
 }
 
-/* Closing with unread input resets the connection, and a peer that is still sending would never see its refusal. */
+/* This drains the input first. Closing with unread input resets the connection, and a peer that
+ * is still sending would never see its refusal. */
 void http__finish(struct http_stream *s)
 {
     uint8_t dropped[READ_BYTES];

@@ -64,7 +64,7 @@ static struct http_fault check_field(struct bytes line, struct fields_seen *seen
     return (struct http_fault){0};
 }
 
-/* The method, a blank, the target, a blank, the version. */
+/* A request line must be the method, the target and the version, with one blank between them. */
 static struct http_fault check_request_line(struct bytes line, bool *is_old_out)
 {
     uint32_t blanks = 0;

@@ -6,14 +6,14 @@
 #include "shard/base/bytes.h"
 
 struct http_fault {
-    int status; /* 0: none */
+    int status; /* The HTTP status; 0 if there is no fault. */
     const char *why;
 };
 
 /* `head` is the request line and the fields. */
 struct http_fault http_check_head(struct bytes head);
 
-struct http_chunks { /* zeroed at the start of a chunked body */
+struct http_chunks { /* It must be zeroed at the start of a chunked body. */
     enum {
         CHUNK_START,
         CHUNK_SIZE,
@@ -29,9 +29,9 @@ struct http_chunks { /* zeroed at the start of a chunked body */
         CHUNK_END
     } state;
     uint64_t left;
-    uint32_t extra_bytes; /* of extensions and trailers */
+    uint32_t extra_bytes; /* Bytes of chunk extensions and trailers. */
 };
-/* Takes the next bytes of the body. False: the framing is wrong. */
+/* Checks the next bytes of the body. Returns false if the framing is wrong. */
 bool http_check_chunks(struct http_chunks *c, struct bytes bytes);
 
 #endif

@@ -1,5 +1,6 @@
-/* A request reaches the data as a client. Its thread makes a socket pair and hands one end to a worker, which opens an
- * ordinary connection on it, logs it in, and greets with an integer: an enum http_admission. */
+/* node/http/upstream.c: a request reaches the data as an ordinary client. Its thread makes a
+ * socket pair and hands one end to a worker. The worker opens a connection on it, logs it in,
+ * and sends an enum http_admission as an integer. */
 #include "node/http/http_priv.h"
 
 #include <errno.h>
@@ -14,7 +15,7 @@
 #define PEER_CHECK_MS 500
 #define PARSED_BYTES_PER_MS (64u << 10)
 
-struct handover { /* the worker frees it */
+struct handover { /* The worker frees it. */
     struct inbox_link link;
     int fd;
     struct http_credentials who;
@@ -41,7 +42,8 @@ static enum http_admission log_in(struct conn *c, const struct handover *h)
                                                                      : HTTP_ADMITTED;
 }
 
-/* maxclients does not turn it away: a full node is when metrics and the console are needed. */
+/* Opens the connection even beyond maxclients, because a full node is when metrics and the
+ * console are needed most. */
 static void adopt(struct worker *w, const struct handover *h)
 {
     if (w->stage != WORKER_RUNS) {
@@ -51,7 +53,7 @@ static void adopt(struct worker *w, const struct handover *h)
     atomic_fetch_add_explicit(&node.clients, 1, memory_order_relaxed);
     struct conn *c = conn__open(w, h->fd, CONN_UNIX);
     if (c == NULL) return;
-    c->flags &= ~(uint32_t)CONN_UNIX; /* from here on it is what the HTTP client is */
+    c->flags &= ~(uint32_t)CONN_UNIX; /* From here on it has the address of the HTTP client. */
     c->flags |= CONN_ADMIN_PORT;
     memcpy(c->peer, h->peer, sizeof c->peer);
     memcpy(c->local, h->local, sizeof c->local);
@@ -131,8 +133,8 @@ struct pollfd http__upstream_events(const struct link *l)
     return (struct pollfd){.fd = l->fd, .events = l->out.len > 0 ? POLLIN | POLLOUT : POLLIN};
 }
 
-/* A partial reply is parsed from its start each time. So this reads until the input has doubled, or has paused for
- * about as long as a parse takes: the cost stays linear. */
+/* A partial reply is parsed again from its start each time. To keep the total cost linear, this
+ * reads until the input has doubled, or has paused for about as long as a parse takes. */
 bool http__upstream_pump(struct link *l)
 {
     ssize_t n = l->out.len > 0 ? write(l->fd, l->out.data, l->out.len) : 0;
@@ -180,7 +182,7 @@ static bool wait_for_input(struct exchange *x)
     int ready = http__poll(&p, 1, http__now_ms() + PEER_CHECK_MS);
     if (ready < 0) return http__refuse(x, 503, "The node is stopping.");
     if (ready == 0 && http__peer_left(x->stream))
-        return false; /* which cancels a blocked command */
+        return false; /* Closing the upstream cancels a blocked command. */
     if (http__now_ms() > x->deadline_ms)
         return http__refuse(x, 504,
                             "The node did not answer in time; the commands may have run. Those "

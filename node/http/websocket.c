@@ -1,5 +1,6 @@
-/* A WebSocket in front of one RESP3 connection. Commands are passed on as they come; a queue says what each is still
- * owed, so that every message gets exactly one reply, in order. */
+/* node/http/websocket.c: a WebSocket in front of one RESP3 connection, on the thread of the HTTP
+ * connection. Commands are passed on as they arrive. A queue records what each is waiting for,
+ * so that every message gets exactly one reply, in order. */
 #include "node/http/http_priv.h"
 
 #include <ctype.h>
@@ -10,10 +11,9 @@
 #include "shard/base/base64.h"
 #include "shard/base/utf8.h"
 
-#define QUEUE_MAX 128u /* with so many unanswered, the socket is not read */
+#define QUEUE_MAX 128u /* With this many unanswered commands the socket is not read. */
 #define SESSION_CHECK_MS 1000
-#define PING_MS                                                                                    \
-    25000 /* proxies close silent connections, and a dead peer shows only when written to */
+#define PING_MS 25000 /* Proxies close silent connections, and only a write reveals a dead peer. */
 #define KEEP_BYTES (64u << 10)
 
 enum close_code {
@@ -28,12 +28,12 @@ enum close_code {
 
 struct awaited {
     struct http_command command;
-    const char *refusal; /* not NULL: it was not passed on, and this is its reply */
-    uint32_t confirmed;  /* channels of a subscription */
+    const char *refusal; /* If set, the command was not passed on, and this is its reply. */
+    uint32_t confirmed;  /* How many channels of a subscription were confirmed. */
 };
 struct websocket {
     struct exchange *x;
-    struct buf message, out; /* fragments so far; frames to be sent */
+    struct buf message, out; /* The fragments received so far, and the frames to be sent. */
     bool fragmented, monitors, closed;
     struct awaited queue[QUEUE_MAX];
     uint32_t head, count;
@@ -144,7 +144,8 @@ static void pass_on_message(struct websocket *ws)
     answer_refused(ws);
 }
 
-/* RFC 6455, 7.4: the codes that a peer may send. The answer repeats the code. */
+/* Answers a close frame with the same code, if RFC 6455, section 7.4, lets a peer send that
+ * code. */
 static void answer_close(struct websocket *ws, struct bytes payload)
 {
     uint32_t code = payload.len >= 2 ? (uint32_t)payload.data[0] << 8 | payload.data[1] : NORMAL;
