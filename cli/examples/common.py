@@ -1,19 +1,19 @@
-"""What the examples share: a connection, an embedding that needs no model, and a few facts."""
+"""What the examples share: a connection, the embedding model all-MiniLM-L6-v2, and a few facts."""
 
 import contextlib
-import math
+import functools
 import os
-import re
 import sys
 import uuid
-import zlib
 from collections.abc import Iterator
+from typing import Any
 
 import redis
 from moondb import MoonClient
 
 DIM = 384
-STOP_WORDS = {"a", "an", "and", "are", "do", "does", "has", "how", "i", "in", "is", "it", "its", "of", "the", "to", "what", "which"}
+MODEL = "Xenova/all-MiniLM-L6-v2"  # sentence-transformers/all-MiniLM-L6-v2 in the ONNX format
+MODEL_FILES = ("tokenizer.json", "onnx/model.onnx")
 
 # name, planet, text
 MOONS = [
@@ -27,15 +27,32 @@ MOONS = [
 ]
 
 
+@functools.cache
+def load_model() -> tuple[Any, Any]:
+    """Takes the files from the folder MOON_MODEL_DIR, or else downloads them once (90 MB) from Hugging Face."""
+    try:
+        import onnxruntime
+        from huggingface_hub import hf_hub_download
+        from tokenizers import Tokenizer
+    except ImportError as error:
+        sys.exit(f"{error}\nInstall what the examples need: pip install -r cli/examples/requirements.txt")
+    folder = os.environ.get("MOON_MODEL_DIR")
+    try:
+        vocabulary, weights = (os.path.join(folder, name) if folder else hf_hub_download(MODEL, name) for name in MODEL_FILES)
+        tokenizer = Tokenizer.from_file(vocabulary)
+    except Exception as error:
+        sys.exit(f"Cannot load {MODEL}: {error}\nWithout a network, set MOON_MODEL_DIR to a folder with {' and '.join(MODEL_FILES)}.")
+    return tokenizer, onnxruntime.InferenceSession(weights)
+
+
 def embed(text: str) -> list[float]:
-    """Hashes pieces of words into a vector. It knows spelling, not meaning: put your embedding model here."""
-    vector = [0.0] * DIM
-    for word in re.findall(r"\w+", text.lower()):
-        if word not in STOP_WORDS:
-            for start in range(len(word)):
-                vector[zlib.crc32(f"<{word}>"[start : start + 3].encode()) % DIM] += 1
-    length = math.hypot(*vector) or 1
-    return [value / length for value in vector]
+    """Returns the mean of the model's token vectors, scaled to length 1. Texts of similar meaning get similar vectors."""
+    tokenizer, model = load_model()
+    tokens = tokenizer.encode(text)
+    inputs = {"input_ids": [tokens.ids], "attention_mask": [tokens.attention_mask], "token_type_ids": [tokens.type_ids]}
+    vectors = model.run(None, inputs)[0][0]
+    mean = vectors[: sum(tokens.attention_mask)].mean(axis=0)  # The rest is padding.
+    return list((mean / (mean @ mean) ** 0.5).tolist())
 
 
 def connect() -> MoonClient:

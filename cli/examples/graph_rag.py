@@ -26,4 +26,4 @@ def main(question: str) -> None:
 
 
 if __name__ == "__main__":
-    main(" ".join(sys.argv[1:]) or "What else circles the planet whose moon has volcanoes?")
+    main(" ".join(sys.argv[1:]) or "Which worlds are neighbours of the one with lava eruptions?")

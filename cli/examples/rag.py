@@ -22,4 +22,4 @@ def main(question: str) -> None:
 
 
 if __name__ == "__main__":
-    main(" ".join(sys.argv[1:]) or "Where is an ocean under the ice?")
+    main(" ".join(sys.argv[1:]) or "Where might a frozen crust cover a sea?")

@@ -8,7 +8,7 @@ import sys
 
 from common import MOONS, connect, embed, temporary_index
 
-QUESTIONS = ["Which moon has active volcanoes?", "What moon has an active volcano?", "Where are lakes of methane?"]
+QUESTIONS = ["Which moon has active volcanoes?", "On which moon are volcanoes erupting?", "Which moon has lakes?"]
 
 
 def expensive_answer(question: str) -> str:

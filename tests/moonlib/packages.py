@@ -48,6 +48,12 @@ def node_modules():
     return stamp.parent
 
 
+def python_with(folder, *packages):
+    run(sys.executable, "-m", "venv", "--without-pip", folder / "venv")
+    run(sys.executable, "-m", "pip", "--python", folder / "venv/bin/python", "install", "--quiet", "--no-compile", *packages)
+    return folder / "venv/bin/python"
+
+
 def url_of(node):
     return f"redis://127.0.0.1:{node.port}"
 

@@ -5,18 +5,15 @@ import sys
 
 import pytest
 
-from moonlib.packages import PYTHON_SDK, ROOT, RUST_SDK, cargo, run, url_of
+from moonlib.cluster import start_cluster
+from moonlib.groups import groups_of, in_sync
+from moonlib.packages import PYTHON_SDK, ROOT, RUST_SDK, cargo, python_with, run, url_of
+from moonlib.server import start_moon
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1800)]
 
 FRAMEWORKS = ["langchain-core==1.9.6", "langchain-tests==1.1.9", "llama-index-core==0.14.26", "mypy==2.5.0"]
 RUST_MAIN = "fn main() { tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(demo()).unwrap() }"
-
-
-def python_with(folder, *packages):
-    run(sys.executable, "-m", "venv", "--without-pip", folder / "venv")
-    run(sys.executable, "-m", "pip", "--python", folder / "venv/bin/python", "install", "--quiet", "--no-compile", *packages)
-    return folder / "venv/bin/python"
 
 
 def readme_code(sdk, node):
@@ -43,6 +40,33 @@ def test_vector_stores(node):
 @pytest.mark.parametrize("protocol", ["resp2", "resp3"])
 def test_rust(node, protocol):
     cargo("test", "--locked", "--test=live", cwd=RUST_SDK, MOON_URL=f"{url_of(node)}?protocol={protocol}")
+
+
+@pytest.mark.parametrize("protocol", ["resp2", "resp3"])
+def test_rust_options(protocol):
+    with start_moon(shards=2, appendonly="yes") as node:
+        cargo("test", "--locked", "--lib", "--test=options", cwd=RUST_SDK, MOON_URL=f"{url_of(node)}?protocol={protocol}")
+
+
+def test_rust_follows_a_cluster():
+    cargo("test", "--locked", "--no-run", cwd=RUST_SDK)  # before the nodes run, whose leases would suffer
+    with start_cluster(3, 2, appendonly="yes", args=["--appendfsync", "no"]) as cluster:
+        first, _, third = (in_sync(group)[0] for group in groups_of(cluster))
+        cluster.wait_ok()
+        cargo("test", "--locked", "--test=options", cwd=RUST_SDK, MOON_URL=url_of(first))
+        cargo("test", "--locked", "--test=cluster", cwd=RUST_SDK, MOON_URL=url_of(first), MOON_THIRD_URL=url_of(third), MOON_PID=str(first.server.pid))
+
+
+def test_vector_stores_on_a_cluster():
+    python = python_with(ROOT / "build/frameworks", f"{PYTHON_SDK}[langchain,llamaindex]", *FRAMEWORKS)
+    with start_cluster(3) as cluster:
+        cluster.wait_ok()
+        run(python, "-m", "pytest", "-q", "--noconftest", "--asyncio-mode=auto", ROOT / "tests/sdk/stores.py", MOON_URL=url_of(cluster.nodes[0]))
+
+
+def test_the_oldest_redis_py_follows_a_cluster(tmp_path):
+    python = python_with(tmp_path, "redis==6.0.0", "pytest", "pytest-timeout")
+    run(python, "-m", "pytest", "-q", "tests/sdk/test_python_cluster.py", "tests/sdk/test_python_documents.py", cwd=ROOT)
 
 
 @pytest.mark.parametrize("source", ["crate", "git"])

@@ -1,4 +1,4 @@
-"""The namespaces vector, text, session and cache of the Python SDK, and the examples that use them."""
+"""The namespaces vector, text, session and cache of the Python SDK."""
 import array
 import math
 import string
@@ -7,7 +7,6 @@ import pytest
 import redis
 from moondb import Avg, Count, Filter, GroupBy, IndexInfo, Limit, SortBy, any_word, decode_vector, encode_sparse, encode_vector, escape
 
-from moonlib.packages import run_example
 from moonlib.together import until
 
 ODD = "é " + string.punctuation.replace(",", "")
@@ -113,14 +112,3 @@ def test_threshold_zero_takes_the_same_vector_under_cosine(client):
         assert not client.cache.lookup("docs", "doc:", vector, threshold=0).cache_hit
         client.cache.store(f"doc:{n}", vector)
         assert client.cache.lookup("docs", "doc:", vector, threshold=0).cache_hit
-
-
-@pytest.mark.parametrize(("name", "expected"), [
-    ("rag", ["[1] Europa"]),
-    ("semantic_cache", ["miss Which", "hit  What moon has an active volcano?\n     Io", "miss Where"]),
-    ("agent_tools", ['-> ["Enceladus', '-> ["Titan', "-> []"]),
-])
-def test_example_runs_and_cleans_up(node, name, expected):
-    output = run_example(name, node)
-    assert all(part in output for part in expected), output
-    assert node.client().call("DBSIZE") == 0

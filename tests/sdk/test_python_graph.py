@@ -1,9 +1,7 @@
-"""The namespace graph of the Python SDK, and the example that uses it."""
+"""The namespace graph of the Python SDK."""
 import pytest
 import redis
 from moondb import GraphEdge, GraphNode, GraphPath, encode_vector
-
-from moonlib.packages import run_example
 
 pytestmark = pytest.mark.full
 
@@ -51,9 +49,3 @@ def test_a_search_expands_through_a_graph(client):
     client.vector.create_index("docs", dim=2)
     client.hset("doc:1", "vec", encode_vector([1, 0]))
     assert [hit.key for hit in client.vector.search("docs", [1, 0], expand_graph="g")] == ["doc:1", "doc:2"]
-
-
-def test_graph_rag_example(node):
-    output = run_example("graph_rag", node)
-    assert "Nearest passage: Io" in output and "Also orbits Jupiter: Europa" in output
-    assert node.client().call("DBSIZE") == 0

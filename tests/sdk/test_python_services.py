@@ -1,11 +1,10 @@
 """The namespaces mq, workspace, temporal and cdc of the Python SDK."""
-import re
 
 import pytest
 import redis
 from moondb import Message, MoonClient, encode_vector
 
-from moonlib.packages import ROOT, url_of
+from moonlib.packages import url_of
 from moonlib.together import until
 
 HOUR = 3_600_000
@@ -98,12 +97,3 @@ def test_cdc(client):
     assert [(slot.name, slot.state, slot.cursor) for slot in cdc.list_slots()] == [("sink", "active", batch.cursor)]
     cdc.drop_slot("sink")
     assert cdc.list_slots() == []
-
-
-def test_examples_of_the_manual(node, capsys):
-    """A comment after print() is what it prints."""
-    sections = (ROOT / "docs/guides/sdk.md").read_text().split("### Transactions")[1].split("\n## ")[0]
-    code = "".join(re.findall(r"```python\n(.*?)```", sections, re.S))
-    with MoonClient.from_url(url_of(node), decode_responses=True, socket_timeout=100) as client:
-        exec(code, {"client": client})
-    assert capsys.readouterr().out.splitlines() == re.findall(r"print\(.*# (.*)", code) != []

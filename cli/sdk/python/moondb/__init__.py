@@ -1,18 +1,19 @@
-"""Client for Moon: redis-py with vector search, full-text search, a semantic cache and graphs."""
+"""Client for Moon: redis-py with search, JSON, graphs, transactions, queues and change streams, on one node or a cluster."""
 
 from .aggregation import Apply, Avg, Count, CountDistinct, Filter, GroupBy, Limit, Load, Max, Min, SortBy, Sum
-from .cdc import ChangeBatch, ChangeEvent, SlotInfo
+from .cdc import AsyncSubscription, ChangeBatch, ChangeEvent, SlotInfo, Subscription
 from .client import AsyncMoonClient, MoonClient
 from .encoding import any_word, decode_vector, encode_sparse, encode_vector, escape
 from .mq import Message, QueueInfo
 from .temporal import KeyChange, RetentionRule
 from .txn import AsyncTransaction, Transaction, TransactionConflict
-from .types import CacheSearchResult, GraphEdge, GraphNode, GraphPath, IndexInfo, QueryResult, SearchResult, TextSearchHit
+from .types import CacheSearchResult, GraphEdge, GraphHit, GraphNode, GraphPath, IndexInfo, QueryResult, SearchResult, TextSearchHit
 from .workspace import WorkspaceInfo
 
 __all__ = [
     "Apply",
     "AsyncMoonClient",
+    "AsyncSubscription",
     "AsyncTransaction",
     "Avg",
     "CacheSearchResult",
@@ -22,6 +23,7 @@ __all__ = [
     "CountDistinct",
     "Filter",
     "GraphEdge",
+    "GraphHit",
     "GraphNode",
     "GraphPath",
     "GroupBy",
@@ -39,6 +41,7 @@ __all__ = [
     "SearchResult",
     "SlotInfo",
     "SortBy",
+    "Subscription",
     "Sum",
     "TextSearchHit",
     "Transaction",

@@ -1,11 +1,15 @@
 """The namespaces that clients and transactions share."""
 
-from typing import Generic
+import functools
+from typing import Any, Generic, cast
+
+from redis.commands.redismodules import RedisModuleCommands
 
 from ._operation import Runner
 from .cache import CacheCommands
 from .cdc import CdcCommands
 from .graph import GraphCommands
+from .json import JsonCommands
 from .mq import QueueCommands
 from .session import SessionCommands
 from .temporal import TemporalCommands
@@ -42,6 +46,11 @@ class Namespaces(Generic[Runner]):
     def graph(self) -> GraphCommands[Runner]:
         """Property graphs and Cypher."""
         return GraphCommands(self._runner())
+
+    @property
+    def json(self) -> JsonCommands[Runner]:
+        """JSON documents."""
+        return JsonCommands(self._runner(), functools.partial(RedisModuleCommands.json, cast(Any, self)))
 
     @property
     def mq(self) -> QueueCommands[Runner]:

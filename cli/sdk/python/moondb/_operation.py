@@ -1,6 +1,7 @@
 """One implementation for the blocking and the asyncio client.
 
-An operation is a generator: it yields a command, is sent the reply, and returns its result. A runner does the I/O.
+An operation is a generator: it yields a command, is sent the reply, and returns its result. A runner does the I/O. An operation
+may also yield a function of the router, and is then sent its result.
 """
 
 import functools
@@ -12,9 +13,11 @@ from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast, overload
 
 from redis.client import NEVER_DECODE
 
+from ._cluster import Flow, Router, run_async, run_blocking
+
 P = ParamSpec("P")
 T = TypeVar("T")
-Steps = Generator[list[Any], Any, T]
+Steps = Generator[list[Any] | Callable[[Router], Flow[Any]], Any, T]
 
 # Replies hold vectors, which decode_responses=True would fail on.
 _RAW = {NEVER_DECODE: True}
@@ -36,30 +39,28 @@ def block_steps(block_ms: int | None) -> Iterator[list[Any]]:
         left = deadline - time.monotonic() * 1000
 
 
-class Blocking:
-    def __init__(self, execute: Callable[..., Any]) -> None:
-        self._execute = execute
+class _Runner:
+    def __init__(self, execute: Callable[..., Any], router: Router) -> None:
+        self._execute, self.router = execute, router
 
+    def flow(self, steps: Steps[T]) -> Flow[T]:
+        reply = None
+        try:
+            while True:
+                step = steps.send(reply)
+                reply = (yield self._execute(*step, **_RAW)) if isinstance(step, list) else (yield from step(self.router))
+        except StopIteration as end:
+            return cast(T, end.value)
+
+
+class Blocking(_Runner):
     def run(self, steps: Steps[T]) -> T:
-        reply = None
-        try:
-            while True:
-                reply = self._execute(*steps.send(reply), **_RAW)
-        except StopIteration as end:
-            return cast(T, end.value)
+        return run_blocking(self.flow(steps))
 
 
-class Async:
-    def __init__(self, execute: Callable[..., Any]) -> None:
-        self._execute = execute
-
+class Async(_Runner):
     async def run(self, steps: Steps[T]) -> T:
-        reply = None
-        try:
-            while True:
-                reply = await self._execute(*steps.send(reply), **_RAW)
-        except StopIteration as end:
-            return cast(T, end.value)
+        return await run_async(self.flow(steps))
 
 
 Runner = TypeVar("Runner", bound=Blocking | Async)

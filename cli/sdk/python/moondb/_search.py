@@ -9,8 +9,9 @@ from ._operation import T
 from .encoding import escape
 from .types import SearchResult
 
-# {"title": "TEXT WEIGHT 2"} or [("title", "TEXT WEIGHT 2")]
-Schema = Mapping[str, str] | Sequence[tuple[str, str]]
+# {"title": "TEXT WEIGHT 2"}, [("title", "TEXT WEIGHT 2")], or the words of FT.CREATE: ["title", "TEXT", "WEIGHT", 2]
+Schema = Mapping[str, str] | Sequence[Sequence[str | float] | str | float]
+_FIELD_TYPES = {"TEXT", "TAG", "NUMERIC", "GEO", "GEOSHAPE", "VECTOR", "SPARSE"}
 
 
 def names(items: Sequence[str]) -> list[str]:
@@ -30,12 +31,30 @@ def returning(fields: Sequence[str] | None, *always: str) -> list[Any]:
     return [] if fields is None else counted("RETURN", [*names(fields), *always])
 
 
+def _field_words(name: Any, *rest: Any) -> list[Any]:
+    """A JSON field is given with its alias, as "$.title AS title"."""
+    path, separator, alias = str(name).rpartition(" AS ")
+    head = [path, "AS", alias] if separator and path.startswith("$") else [name]
+    return [*head, *(shlex.split(rest[0]) if len(rest) == 1 else rest)]
+
+
+def _schema_words(schema: Schema | None) -> list[Any]:
+    words: list[Any] = []
+    for item in schema.items() if isinstance(schema, Mapping) else names(cast(Any, schema or ())):
+        if isinstance(item, Sequence) and not isinstance(item, str | bytes):
+            words += _field_words(*item)
+        elif isinstance(item, str) and _FIELD_TYPES.intersection(item.split()[1:]):
+            words += shlex.split(item)  # A whole field in one string: "title TEXT WEIGHT 2".
+        else:
+            words.append(item)
+    return words
+
+
 def create_command(
-    name: str, prefix: str, schema: Schema, on: str = "HASH", language: str | None = None, retain_ms: int | None = None
+    name: str, prefix: str, schema: Schema | None, on: str = "HASH", language: str | None = None, retain_ms: int | None = None
 ) -> list[Any]:
-    fields = [word for field, kind in dict(schema).items() for word in (field, *shlex.split(kind))]
     history = [] if retain_ms is None else ["TEMPORAL", "RETAIN", retain_ms]
-    return ["FT.CREATE", name, "ON", on, "PREFIX", 1, prefix, *option("LANGUAGE", language), *history, "SCHEMA", *fields]
+    return ["FT.CREATE", name, "ON", on, "PREFIX", 1, prefix, *option("LANGUAGE", language), *history, "SCHEMA", *_schema_words(schema)]
 
 
 def knn_query(k: int, field: str, filter_expr: str | None = None) -> str:

@@ -1,9 +1,10 @@
 """client.cache: entries are hashes in a vector index."""
 
 import re
+from collections.abc import Callable
 
 from ._operation import Namespace, Runner, Steps, operation
-from ._search import knn_query, nearest
+from ._search import decode, knn_query, nearest
 from .encoding import Vector, encode_vector
 from .types import CacheSearchResult
 
@@ -12,6 +13,17 @@ _STORE = """#!lua
 redis.call('UNLINK', KEYS[1])
 redis.call('HSET', KEYS[1], unpack(ARGV, 2))
 if ARGV[1] ~= '0' then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end"""
+
+
+def _scan(prefix: str, count: int, visit: Callable[[list[bytes]], Steps[None]]) -> Steps[None]:
+    pattern = re.sub(r"[*?\[\]\\]", r"\\\g<0>", prefix) + "*"
+    cursor = 0
+    while True:
+        cursor, keys = yield ["SCAN", cursor, "MATCH", pattern, "COUNT", count]
+        if keys:
+            yield from visit(keys)
+        if not cursor:
+            return
 
 
 def cache_search(
@@ -56,11 +68,23 @@ class CacheCommands(Namespace[Runner]):
         """Deletes all keys that begin with `prefix`, scanning `count` at a time, and returns how many."""
         if not prefix:
             raise ValueError("an empty prefix would delete every key: use flushdb() for that")
-        pattern = re.sub(r"[*?\[\]\\]", r"\\\g<0>", prefix) + "*"
-        cursor = deleted = 0
-        while True:
-            cursor, keys = yield ["SCAN", cursor, "MATCH", pattern, "COUNT", count]
-            if keys:
-                deleted += yield ["UNLINK", *keys]
-            if not cursor:
-                return deleted
+        deleted = 0
+
+        def delete(keys: list[bytes]) -> Steps[None]:
+            nonlocal deleted
+            deleted += yield ["UNLINK", *keys]
+
+        yield from _scan(prefix, count, delete)
+        return deleted
+
+    @operation
+    def scan_keys(self, prefix: str, count: int = 1000) -> Steps[set[str]]:
+        """All keys that begin with `prefix`."""
+        found: set[str] = set()
+
+        def note(keys: list[bytes]) -> Steps[None]:
+            found.update(decode(keys))
+            yield from ()
+
+        yield from _scan(prefix, count, note)
+        return found

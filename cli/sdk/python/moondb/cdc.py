@@ -2,11 +2,22 @@
 
 import base64
 import json
+import math
+import time
+from collections.abc import AsyncIterator, Coroutine, Iterator
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, overload
 
-from ._operation import Namespace, Runner, Steps, block_steps, operation
+import redis
+
+from ._cluster import LOST, Flow, Router, ask, did_not_run, is_async, pool_like, run_async, run_blocking
+from ._operation import Async, Blocking, Namespace, Runner, Steps, block_steps, operation
 from ._search import as_dataclass, decode, option
+
+_QUIET_SECONDS = 2.0  # A subscription pings its node after so long, and leaves it after three pings without an answer.
+_NEEDS_SLOT = (
+    "in a cluster, reading from {!r} would show the changes of one node only: call cdc.create_slot(name, cursor), then read from '@name'"
+)
 
 
 @dataclass(frozen=True)
@@ -51,7 +62,212 @@ def _event(text: bytes) -> ChangeEvent:
     return ChangeEvent(event["op"], event["ts_ms"], event["source"]["db"], _word(after["key"]), after["command"], args, event)
 
 
+def _check_cursor(router: Router, cursor: str) -> Flow[None]:
+    if cursor in ("0", "$") and (yield from router.has_several_groups()):
+        raise ValueError(_NEEDS_SLOT.format(cursor))
+
+
+class _Feed:
+    """The state of a subscription. It has a RESP3 connection of its own, whatever protocol the client speaks."""
+
+    def __init__(self, router: Router, shard: Any, cursor: str, filters: list[Any], credit: int | None) -> None:
+        self._router, self._shard, self._filters, self._credit = router, shard, filters, credit
+        self._resume_at = cursor  # A slot stays the cursor, because only then do acknowledgements advance it.
+        self._unacknowledged: str | None = None
+        self._connection: Any = None
+        self._address: Any = None
+        self._heard_at = self._pinged_at = 0.0
+        self._failing_since: float | None = None
+        self._closed = False
+
+    def start(self) -> Flow[None]:
+        yield from _check_cursor(self._router, self._resume_at)
+        yield from self._subscribe()
+
+    def _subscribe(self) -> Flow[None]:
+        lent = yield from self._router.connect()
+        pool, self._address = lent._moon_origin
+        try:
+            if self._resume_at == "$":  # It must mean the same moment after a reconnection.
+                self._resume_at = decode((yield from ask(lent, "CDC.READ", self._shard, "$", "LIMIT", 1))[0])
+        finally:
+            yield from self._router.release(lent)
+        self._connection = pool_like(pool, protocol=3).make_connection()
+        try:
+            yield self._connection.connect()
+            yield from ask(self._connection, "CDC.SUBSCRIBE", self._shard, self._resume_at, *option("CREDIT", self._credit), *self._filters)
+        except BaseException:
+            yield from self._disconnect()
+            raise
+        self._connection.register_connect_callback(self._refuse_reconnect)
+        self._heard_at = time.monotonic()
+
+    def _refuse_reconnect(self, *_: Any) -> None:
+        raise redis.ConnectionError("the subscription has lost its connection")
+
+    def _disconnect(self) -> Flow[None]:
+        connection, self._connection = self._connection, None
+        if connection is not None:
+            yield connection.disconnect()
+
+    def _read(self, seconds: float) -> Flow[Any]:
+        """The next push or reply, or None if none comes in time."""
+        if is_async(self._router.pool):
+            return (yield self._connection.read_response(True, seconds, push_request=True, disconnect_on_error=False))
+        return self._connection.read_response(True, push_request=True) if self._connection.can_read(seconds) else None
+
+    def _poll(self, seconds: float) -> Flow[ChangeBatch | None]:
+        if self._connection is None:
+            yield from self._subscribe()
+        if self._unacknowledged is not None:
+            yield self._connection.send_command("CDC.ACK", self._unacknowledged, check_health=False)
+            self._unacknowledged = None
+        message = yield from self._read(seconds)
+        now = time.monotonic()
+        if message is not None:
+            self._heard_at, self._pinged_at = now, 0.0
+        elif self._pinged_at and now - self._pinged_at > 3 * _QUIET_SECONDS:
+            raise redis.TimeoutError("the node of the subscription does not answer")
+        elif not self._pinged_at and now - self._heard_at >= _QUIET_SECONDS:
+            self._pinged_at = now
+            yield self._connection.send_command("PING", check_health=False)
+        if not isinstance(message, list):
+            if message == b"PONG":
+                self._failing_since = None
+            return None
+        kind, text, *events = message
+        if kind == b"cdc-error":
+            error = decode(text)
+            raise (redis.ConnectionError if error.startswith(("TRYAGAIN", "CLUSTERDOWN", "LOADING")) else redis.ResponseError)(error)
+        self._failing_since, self._unacknowledged = None, decode(text)
+        if not self._resume_at.startswith("@"):
+            self._resume_at = decode(text)
+        return ChangeBatch(decode(text), [_event(event) for event in events]) if events else None
+
+    def _recover(self, error: redis.RedisError) -> Flow[None]:
+        yield from self._disconnect()
+        self._unacknowledged, self._pinged_at = None, 0.0
+        self._failing_since = self._failing_since or time.monotonic()
+        passes = did_not_run(error) or (isinstance(error, LOST) and not isinstance(error, redis.AuthenticationError))
+        if not passes or time.monotonic() - self._failing_since > self._router.timeout:
+            self._failing_since = None
+            raise error
+        if isinstance(error, LOST):
+            self._router.avoid(self._address)
+        yield self._router.sleep(0.1)
+
+    def next_batch(self, timeout: float | None) -> Flow[ChangeBatch | None]:
+        deadline = math.inf if timeout is None else time.monotonic() + timeout
+        while not self._closed:
+            try:
+                if batch := (yield from self._poll(max(0.001, min(deadline - time.monotonic(), _QUIET_SECONDS)))):
+                    return batch
+            except redis.RedisError as error:
+                yield from self._recover(error)
+            if time.monotonic() >= deadline:
+                break
+        return None
+
+    def close(self, acknowledges: bool) -> Flow[None]:
+        self._closed = True
+        try:
+            if acknowledges and self._connection is not None:
+                if self._unacknowledged is not None:
+                    yield self._connection.send_command("CDC.ACK", self._unacknowledged, check_health=False)
+                yield self._connection.send_command("ECHO", "closed", check_health=False)
+                while (yield from self._read(_QUIET_SECONDS)) not in (b"closed", None):
+                    pass
+        except redis.RedisError:
+            pass  # The last batch may then be delivered again, as after any failure.
+        finally:
+            yield from self._disconnect()
+
+
+class Subscription:
+    """Yields batches of changes as the server pushes them. Asking for the next batch acknowledges the one before."""
+
+    def __init__(self, feed: _Feed) -> None:
+        self._feed = feed
+
+    def next_batch(self, timeout: float | None = None) -> ChangeBatch | None:
+        """Waits for a batch with events. Returns None after `timeout` seconds, or once the subscription is closed."""
+        return run_blocking(self._feed.next_batch(timeout))
+
+    def close(self) -> None:
+        """Acknowledges the last batch and ends the subscription."""
+        run_blocking(self._feed.close(True))
+
+    def __iter__(self) -> Iterator[ChangeBatch]:
+        return iter(self.next_batch, None)
+
+    def __enter__(self) -> "Subscription":
+        return self
+
+    def __exit__(self, kind: object, *_: object) -> None:
+        """After an exception the last batch stays unacknowledged."""
+        run_blocking(self._feed.close(kind is None))
+
+
+class AsyncSubscription:
+    """Like Subscription, for `async with` and `async for`."""
+
+    def __init__(self, feed: _Feed) -> None:
+        self._feed = feed
+
+    async def next_batch(self, timeout: float | None = None) -> ChangeBatch | None:
+        return await run_async(self._feed.next_batch(timeout))
+
+    async def close(self) -> None:
+        await run_async(self._feed.close(True))
+
+    async def __aiter__(self) -> AsyncIterator[ChangeBatch]:
+        while batch := await self.next_batch():
+            yield batch
+
+    async def __aenter__(self) -> "AsyncSubscription":
+        return self
+
+    async def __aexit__(self, kind: object, *_: object) -> None:
+        await run_async(self._feed.close(kind is None))
+
+
 class CdcCommands(Namespace[Runner]):
+    @overload
+    def subscribe(
+        self: "CdcCommands[Blocking]",
+        cursor: str = ...,
+        *,
+        prefix: str | None = ...,
+        db: int | None = ...,
+        shard: int | None = ...,
+        credit: int | None = ...,
+    ) -> Subscription: ...
+    @overload
+    def subscribe(
+        self: "CdcCommands[Async]",
+        cursor: str = ...,
+        *,
+        prefix: str | None = ...,
+        db: int | None = ...,
+        shard: int | None = ...,
+        credit: int | None = ...,
+    ) -> Coroutine[Any, Any, AsyncSubscription]: ...
+    def subscribe(
+        self, cursor: str = "$", *, prefix: str | None = None, db: int | None = None, shard: int | None = None, credit: int | None = None
+    ) -> Any:
+        """Has the changes after `cursor` pushed, and reconnects when a node fails. With "@slot" it also advances that slot.
+
+        The server pauses while `credit` events are unacknowledged.
+        """
+        router = self._runner.router
+        feed = _Feed(router, "*" if shard is None else shard, cursor, [*option("MATCH", prefix), *option("DB", db)], credit)
+
+        def start() -> Steps[Any]:
+            yield lambda _: feed.start()
+            return AsyncSubscription(feed) if is_async(router.pool) else Subscription(feed)
+
+        return self._runner.run(start())
+
     @operation
     def read(
         self,
@@ -65,6 +281,7 @@ class CdcCommands(Namespace[Runner]):
     ) -> Steps[ChangeBatch]:
         """Changes after `cursor`: that of a batch, "0" (all data), "$" (now) or "@slot". `block_ms` 0 waits for ever."""
         options = [*option("LIMIT", limit), *option("MATCH", prefix), *option("DB", db)]
+        yield lambda router: _check_cursor(router, cursor)
         for block in block_steps(block_ms):
             cursor, *events = yield ["CDC.READ", "*" if shard is None else shard, cursor, *options, *block]
             if events:
@@ -73,8 +290,9 @@ class CdcCommands(Namespace[Runner]):
 
     @operation
     def create_slot(self, name: str, cursor: str = "0") -> Steps[None]:
-        """Stores a cursor on the server, which keeps the log after it."""
-        yield ["CDC.SLOT", "CREATE", name, cursor]
+        """Stores a cursor on the server, which keeps the WAL after it. In a cluster the slot covers all nodes."""
+        whole_cluster = cursor in ("0", "$") and (yield Router.detect)
+        yield ["CDC.SLOT", "CREATE", name, cursor, *(["CLUSTER"] if whole_cluster else [])]
 
     @operation
     def advance_slot(self, name: str, cursor: str) -> Steps[None]:

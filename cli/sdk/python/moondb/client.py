@@ -1,59 +1,176 @@
-"""The clients: everything of redis-py, and Moon's namespaces."""
+"""The clients: everything of redis-py, Moon's namespaces, and routing in a cluster."""
 
+import weakref
+from collections.abc import Callable, Sequence
 from typing import Any, cast
 
 import redis
 import redis.asyncio
+from redis.exceptions import MovedError
 
+from ._cluster import Flow, RoutedPool, Router, ask, parse_address, pool_like, run_async, run_blocking
 from ._namespaces import Namespaces
 from ._operation import Async, Blocking
 from .txn import AsyncTxnCommands, TxnCommands
-from .workspace import async_bound_pool, bound_pool
+
+_FAILOVER_TIMEOUT = 15.0
 
 
-class MoonClient(redis.Redis, Namespaces[Blocking]):
-    """Takes the arguments of redis.Redis."""
+def _take_cluster_options(options: dict[str, Any]) -> dict[str, Any]:
+    return {name: options.pop(name) for name in ("follow_cluster", "seeds", "failover_timeout") if name in options}
+
+
+def _router_for(pool: Any, follow_cluster: bool = True, seeds: Sequence[str] = (), failover_timeout: float = _FAILOVER_TIMEOUT) -> Router:
+    """Clients that share a pool and these options share the router, and so its connections."""
+    routers: dict[Any, Router] = vars(pool).setdefault("_moon_routers", {})
+    addresses = tuple(map(parse_address, [seeds] if isinstance(seeds, str) else seeds))
+    options = follow_cluster, addresses, failover_timeout
+    if options not in routers:
+        routers[options] = Router(pool, follows=follow_cluster, seeds=addresses, timeout=failover_timeout)
+    return routers[options]
+
+
+def _execute(client: Any, plain: Callable[..., Any], args: tuple[Any, ...], options: dict[str, Any]) -> Flow[Any]:
+    router: Router = client._router
+    if not (yield from router.detect()):
+        try:
+            return (yield plain(*args, **options))
+        except MovedError:  # The node has joined a cluster since it was asked.
+            if not router.detect_again():
+                raise
+
+    def talk(connection: Any) -> Flow[Any]:
+        return (yield client._send_command_parse_response(connection, args[0], *args, **options))
+
+    return (yield from router.execute(talk, args))
+
+
+def _route_pipeline(router: Router, pipeline: Any) -> Any:
+    if router.clustered is not False:
+        weak = weakref.proxy(pipeline)
+        pipeline.connection_pool = RoutedPool(router, lambda: weak.command_stack[0][0] if weak.command_stack else None)
+    return pipeline
+
+
+def _route_subscriber(router: Router, subscriber: Any) -> Any:
+    if router.clustered is not False:
+        subscriber.connection_pool = RoutedPool(router)
+    return subscriber
+
+
+def _in_workspace(client: Any, workspace_id: str, token: str | None) -> Any:
+    """WS AUTH is part of each connection's handshake. Sent as a command, it would bind just one connection of the pool."""
+    pool = pool_like(client.connection_pool, lambda connection: ask(connection, "WS", "AUTH", workspace_id, *([token] if token else [])))
+    bound = client.from_pool(pool)
+    bound._router = client._router.for_pool(pool)
+    return bound
+
+
+class MoonClient(Namespaces[Blocking], redis.Redis):
+    """Takes the arguments of redis.Redis. Given any node of a cluster, it uses the whole cluster.
+
+    `seeds` names more nodes, as "host:port", in case the first is down at the start. `failover_timeout` is how many seconds
+    a command waits for the cluster to recover. With `follow_cluster=False` the client talks to the given node only.
+    """
+
+    def __init__(
+        self, *args: Any, follow_cluster: bool = True, seeds: Sequence[str] = (), failover_timeout: float = _FAILOVER_TIMEOUT, **kwargs: Any
+    ) -> None:
+        super().__init__(*args, **kwargs)
+        self._router = _router_for(self.connection_pool, follow_cluster and self.connection is None, seeds, failover_timeout)
 
     def _runner(self) -> Blocking:
-        return Blocking(self.execute_command)
+        return Blocking(self.execute_command, self._router)
 
     @classmethod
     def from_url(cls, url: str, **kwargs: Any) -> "MoonClient":
-        return cast(MoonClient, super().from_url(url, **kwargs))
+        options = _take_cluster_options(kwargs)
+        client = cast(MoonClient, super().from_url(url, **kwargs))
+        if client.connection is None:
+            client._router = _router_for(client.connection_pool, **options)
+        return client
+
+    def execute_command(self, *args: Any, **options: Any) -> Any:
+        return run_blocking(_execute(self, super().execute_command, args, options))
+
+    def pipeline(self, transaction: bool = True, shard_hint: Any = None) -> redis.client.Pipeline:
+        """In a cluster the keys of a transaction must share a slot. Pass transaction=False for a batch over any keys."""
+        return cast(redis.client.Pipeline, _route_pipeline(self._router, super().pipeline(transaction, shard_hint)))
+
+    def pubsub(self, **kwargs: Any) -> redis.client.PubSub:
+        return cast(redis.client.PubSub, _route_subscriber(self._router, super().pubsub(**kwargs)))
+
+    def close(self) -> None:
+        super().close()
+        if hasattr(self, "_router") and self.auto_close_connection_pool:
+            run_blocking(self._router.close())
 
     @property
     def txn(self) -> TxnCommands:
         """Transactions over keys, indexes, graphs and queues."""
-        return TxnCommands(self.connection_pool)
+        return TxnCommands(self._router)
 
     def in_workspace(self, workspace_id: str, token: str | None = None) -> "MoonClient":
         """A new client, all of whose connections are bound to the workspace. A wrong token fails its first command."""
-        return cast(MoonClient, self.from_pool(bound_pool(self.connection_pool, workspace_id, token)))
+        return cast(MoonClient, _in_workspace(self, workspace_id, token))
+
+    def is_cluster(self) -> bool:
+        """Tells whether this client follows a cluster."""
+        return run_blocking(self._router.detect())
 
     def moon_info(self) -> dict[str, Any]:
-        """All sections of INFO, parsed."""
+        """All sections of one node's INFO, parsed."""
         return dict(self.info("everything"))
 
 
-class AsyncMoonClient(redis.asyncio.Redis, Namespaces[Async]):  # type: ignore[misc]  # redis-py's own bases disagree
-    """Takes the arguments of redis.asyncio.Redis."""
+class AsyncMoonClient(Namespaces[Async], redis.asyncio.Redis):  # type: ignore[misc]  # redis-py's own bases disagree
+    """Takes the arguments of redis.asyncio.Redis, and those that MoonClient adds."""
+
+    def __init__(
+        self, *args: Any, follow_cluster: bool = True, seeds: Sequence[str] = (), failover_timeout: float = _FAILOVER_TIMEOUT, **kwargs: Any
+    ) -> None:
+        super().__init__(*args, **kwargs)
+        self._router = _router_for(self.connection_pool, follow_cluster and not self.single_connection_client, seeds, failover_timeout)
 
     def _runner(self) -> Async:
-        return Async(self.execute_command)
+        return Async(self.execute_command, self._router)
 
     @classmethod
     def from_url(cls, url: str, *args: Any, **kwargs: Any) -> "AsyncMoonClient":
-        return cast(AsyncMoonClient, super().from_url(url, *args, **kwargs))
+        options = _take_cluster_options(kwargs)
+        client = cast(AsyncMoonClient, super().from_url(url, *args, **kwargs))
+        if not client.single_connection_client:
+            client._router = _router_for(client.connection_pool, **options)
+        return client
+
+    async def execute_command(self, *args: Any, **options: Any) -> Any:
+        return await run_async(_execute(self, super().execute_command, args, options))
+
+    def pipeline(self, transaction: bool = True, shard_hint: str | None = None) -> redis.asyncio.client.Pipeline:
+        """In a cluster the keys of a transaction must share a slot. Pass transaction=False for a batch over any keys."""
+        return cast(redis.asyncio.client.Pipeline, _route_pipeline(self._router, super().pipeline(transaction, shard_hint)))
+
+    def pubsub(self, **kwargs: Any) -> redis.asyncio.client.PubSub:
+        return cast(redis.asyncio.client.PubSub, _route_subscriber(self._router, super().pubsub(**kwargs)))
+
+    async def aclose(self, close_connection_pool: bool | None = None) -> None:
+        await super().aclose(close_connection_pool)
+        if self.auto_close_connection_pool if close_connection_pool is None else close_connection_pool:
+            await run_async(self._router.close())
 
     @property
     def txn(self) -> AsyncTxnCommands:
         """Transactions over keys, indexes, graphs and queues."""
-        return AsyncTxnCommands(self.connection_pool)
+        return AsyncTxnCommands(self._router)
 
     def in_workspace(self, workspace_id: str, token: str | None = None) -> "AsyncMoonClient":
         """A new client, all of whose connections are bound to the workspace. A wrong token fails its first command."""
-        return cast(AsyncMoonClient, self.from_pool(async_bound_pool(self.connection_pool, workspace_id, token)))
+        return cast(AsyncMoonClient, _in_workspace(self, workspace_id, token))
+
+    async def is_cluster(self) -> bool:
+        """Tells whether this client follows a cluster."""
+        return await run_async(self._router.detect())
 
     async def moon_info(self) -> dict[str, Any]:
-        """All sections of INFO, parsed."""
+        """All sections of one node's INFO, parsed."""
         return dict(await self.info("everything"))

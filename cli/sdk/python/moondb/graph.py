@@ -5,8 +5,9 @@ from typing import Any
 
 from ._cypher import Params, identifier, run, with_params
 from ._operation import Namespace, Runner, Steps, operation
-from ._search import as_map, decode
-from .types import GraphNode, QueryResult
+from ._search import as_map, decode, option
+from .encoding import Vector, decode_vector, encode_vector
+from .types import GraphHit, GraphNode, QueryResult
 
 
 class GraphCommands(Namespace[Runner]):
@@ -49,6 +50,26 @@ class GraphCommands(Namespace[Runner]):
     def profile(self, graph: str, cypher: str, params: Params = None) -> Steps[list[str]]:
         """Runs the query and returns its plan with rows and times."""
         return list(decode((yield ["GRAPH.PROFILE", graph, with_params(cypher, params)])))
+
+    @operation
+    def vsearch(
+        self,
+        graph: str,
+        start: int | str,
+        hops: int,
+        k: int,
+        vector: Vector,
+        *,
+        field_name: str | None = None,
+        edge_type: str | None = None,
+        direction: str = "BOTH",
+    ) -> Steps[list[GraphHit]]:
+        """The k nodes within `hops` edges of `start` whose vectors are most similar. `direction` is IN, OUT or BOTH."""
+        options = [*option("FIELD", field_name), *option("TYPE", edge_type), "DIRECTION", direction]
+        # As text, because the server would take bytes that happen to spell a number for text.
+        numbers = " ".join(map(repr, decode_vector(encode_vector(vector))))
+        rows = map(as_map, (yield ["GRAPH.VSEARCH", graph, start, hops, k, numbers, *options]))
+        return [GraphHit(row["id"], float(row["score"]), row["graph_distance"]) for row in rows]
 
     # These use Cypher, where a value keeps its type: GRAPH.ADDNODE would store "007" as the number 7.
 

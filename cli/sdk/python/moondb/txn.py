@@ -1,7 +1,8 @@
 """client.txn
 
 A transaction lives on one connection. redis-py would reconnect and repeat a command, which would then run outside of the
-transaction, so these classes send commands themselves.
+transaction, so these classes send commands themselves. In a cluster the transaction begins with its first command, on the node
+that owns that command's key.
 """
 
 import asyncio
@@ -14,164 +15,255 @@ from typing import Any, NoReturn
 
 import redis
 import redis.asyncio
+from redis.exceptions import MovedError
 
+from ._cluster import LOST, Flow, Router, ask, did_not_run, is_async, run_async, run_blocking
 from ._namespaces import Namespaces
 from ._operation import Async, Blocking, T
 
 _ATTEMPTS = 20
-_COMMIT = ("TXN", "COMMIT")
 _NO_PIPELINE = "a pipeline would run outside of the transaction: call the commands on the transaction itself"
+_ENDED = "this transaction has ended or lost its connection: begin a new one"
+_TWO_NODES = "the keys of a transaction must be on one node, and these are not: give them one hash tag, as in {order:7}:items"
 
 
 class TransactionConflict(redis.ResponseError):
-    """Somebody changed what the transaction used. Nothing was committed; run it again."""
+    """Somebody changed what the transaction used, or its node failed or gave its keys away. Nothing was committed; run it again."""
 
 
 def _pauses(attempts: int) -> Iterator[float]:
-    """Seconds between attempts: random, so that rivals part, and growing to a quarter of a second."""
+    """Seconds between attempts. They are random, so that rivals part, and grow to a quarter of a second."""
     return (random.uniform(0, 2 ** min(attempt, 8) / 1000) for attempt in range(1, attempts))
 
 
-def _begin(read_committed: bool) -> list[str]:
-    return ["TXN", "BEGIN", *(["READCOMMITTED"] if read_committed else [])]
-
-
 class _Pin:
-    """A connection of the pool that is usable until it misses a reply or the transaction ends."""
+    """The connection of one transaction. It is usable until it misses a reply or the transaction ends."""
 
-    def __init__(self, connection: Any) -> None:
-        self.connection = connection
-        self.usable = True
-        connection.register_connect_callback(self._refuse)
+    def __init__(self, router: Router, read_committed: bool, slot: int | None) -> None:
+        self.router, self.slot = router, slot  # `slot` is that of a key which the transaction uses, if one is known.
+        self._begin = ["TXN", "BEGIN", *(["READCOMMITTED"] if read_committed else [])]
+        self._connection: Any = None
+        self._usable, self._settled = True, False
 
     def _refuse(self, *_: Any) -> NoReturn:
-        raise redis.RedisError("this transaction has ended or lost its connection: begin a new one")
+        raise redis.RedisError(_ENDED)
 
-    @contextmanager
-    def request(self, command: tuple[Any, ...]) -> Iterator[Any]:
-        if not self.usable:
+    def _hold(self, connection: Any) -> None:
+        self._connection = connection
+        connection.register_connect_callback(self._refuse)
+
+    def _disconnect(self, connection: Any) -> Any:
+        """Aborts, whatever state the connection is in."""
+        return connection.disconnect(nowait=True) if is_async(self.router.pool) else connection.disconnect()
+
+    def open(self) -> Flow[None]:
+        if getattr(self.router.pool, "cache", None) is not None:
+            raise redis.RedisError("a client-side cache would hide reads from the transaction: use a client without one")
+        if not (yield from self.router.detect()):
+            self._hold((yield from self.router.connect()))
+            yield from ask(self._connection, *self._begin)
+
+    def _place(self, talk: Callable[[Any], Flow[Any]], args: tuple[Any, ...]) -> Flow[Any]:
+        """Runs the first command. Nothing is committed yet, so this can move from node to node until one serves the key."""
+
+        def begin_and_talk(connection: Any) -> Flow[tuple[Any, Any, Exception | None]]:
+            try:
+                yield from ask(connection, *self._begin)
+            except BaseException:
+                yield self._disconnect(connection)
+                raise
+            try:
+                return connection, (yield from talk(connection)), None
+            except BaseException as error:
+                if isinstance(error, redis.ResponseError | redis.DataError) and not did_not_run(error):
+                    return connection, None, error  # The command has failed, but the transaction goes on.
+                if isinstance(error, MovedError):
+                    self.slot = error.slot_id
+                yield self._disconnect(connection)
+                raise
+
+        if self.slot is None:
+            self.slot, _ = yield from self.router.describe(args)
+        connection, reply, error = yield from self.router.run(begin_and_talk, self.slot, repeatable=True, pins=True)
+        self._hold(connection)
+        if error:
+            raise error
+        return reply
+
+    def _explain(self, error: Exception, commits: bool) -> Flow[Exception]:
+        """Turns a failure that another attempt may get past into a TransactionConflict."""
+        if str(error).startswith("TXNCONFLICT"):
+            return TransactionConflict(str(error))
+        if not self.router.clustered or self._connection is None:
+            return error
+        node = self.router.address_of(self._connection)
+        if isinstance(error, LOST):
+            self.router.avoid(node)
+        if not did_not_run(error) and (commits or not isinstance(error, LOST)):
+            return error
+        self._usable = False
+        if isinstance(error, MovedError):
+            yield from self.router.refresh(node)
+            if self.router.owner(self.slot) not in (None, error.node_addr) and not commits:
+                return redis.ResponseError(_TWO_NODES)
+            self.slot = error.slot_id
+            return TransactionConflict(f"its keys are on {error.host}:{error.port}. If it begins without a key, pass one as key=")
+        return TransactionConflict(f"the cluster changed during the transaction: {error}")
+
+    def _request(self, talk: Callable[[Any], Flow[Any]], args: tuple[Any, ...], commits: bool = False) -> Flow[Any]:
+        if not self._usable:
             self._refuse()
-        self.usable = command != _COMMIT  # also for a command that is waiting for its turn
+        self._usable = not commits
         try:
-            yield self.connection
-        except (redis.ResponseError, redis.DataError) as error:
-            if str(error).startswith("TXNCONFLICT"):
-                raise TransactionConflict(str(error)) from None
+            return (yield from (self._place(talk, args) if self._connection is None else talk(self._connection)))
+        except BaseException as error:
+            if not isinstance(error, redis.ResponseError | redis.DataError) or self._connection is None:
+                self._usable = False
+            if isinstance(error, redis.RedisError) and (better := (yield from self._explain(error, commits))) is not error:
+                raise better from error
             raise
-        except BaseException:
-            self.usable = False
+
+    def execute(self, client: Any, args: tuple[Any, ...], options: dict[str, Any]) -> Flow[Any]:
+        def talk(connection: Any) -> Flow[Any]:
+            yield connection.send_command(*args, check_health=False)
+            return (yield client.parse_response(connection, args[0], **options))
+
+        return self._request(talk, args)
+
+    def commit(self) -> Flow[None]:
+        if self._connection is None and self._usable:
+            return
+        try:
+            yield from self._request(lambda connection: ask(connection, "TXN", "COMMIT"), (), commits=True)
+        except TransactionConflict as conflict:
+            self._settled = str(conflict).startswith("TXNCONFLICT")
             raise
+        self._settled = True
 
-    def end(self) -> None:
-        self.usable = False
-        self.connection.deregister_connect_callback(self._refuse)
+    def end(self) -> Flow[None]:
+        self._usable = False
+        if (connection := self._connection) is not None:
+            connection.deregister_connect_callback(self._refuse)
+            if not self._settled:
+                yield self._disconnect(connection)
+            yield from self.router.release(connection)
 
 
-class Transaction(redis.Redis, Namespaces[Blocking]):
+class Transaction(Namespaces[Blocking], redis.Redis):
     """Has the commands and namespaces of a client. They answer at once, and see the transaction's own writes."""
 
-    def __init__(self, pool: redis.ConnectionPool, pin: _Pin) -> None:
-        super().__init__(connection_pool=pool)
+    def __init__(self, pin: _Pin) -> None:
+        super().__init__(connection_pool=pin.router.pool)
         self._pin, self._turn = pin, threading.Lock()
 
     def _runner(self) -> Blocking:
-        return Blocking(self.execute_command)
+        return Blocking(self.execute_command, self._pin.router)
 
     def execute_command(self, *args: Any, **options: Any) -> Any:
-        with self._turn, self._pin.request(args) as connection:
-            connection.send_command(*args, check_health=False)
-            return self.parse_response(connection, args[0], **options)  # type: ignore[no-untyped-call]
+        with self._turn:
+            return run_blocking(self._pin.execute(self, args, options))
 
     def pipeline(self, *args: Any, **kwargs: Any) -> NoReturn:
         raise redis.RedisError(_NO_PIPELINE)
 
 
-class AsyncTransaction(redis.asyncio.Redis, Namespaces[Async]):  # type: ignore[misc]  # redis-py's own bases disagree
+class AsyncTransaction(Namespaces[Async], redis.asyncio.Redis):  # type: ignore[misc]  # redis-py's own bases disagree
     """Like Transaction, awaited."""
 
-    def __init__(self, pool: redis.asyncio.ConnectionPool, pin: _Pin) -> None:
-        super().__init__(connection_pool=pool)
+    def __init__(self, pin: _Pin) -> None:
+        super().__init__(connection_pool=pin.router.pool)
         self._pin, self._turn = pin, asyncio.Lock()
 
     def _runner(self) -> Async:
-        return Async(self.execute_command)
+        return Async(self.execute_command, self._pin.router)
 
     async def execute_command(self, *args: Any, **options: Any) -> Any:
         async with self._turn:
-            with self._pin.request(args) as connection:
-                await connection.send_command(*args, check_health=False)
-                return await self.parse_response(connection, args[0], **options)
+            return await run_async(self._pin.execute(self, args, options))
 
     def pipeline(self, *args: Any, **kwargs: Any) -> NoReturn:
         raise redis.RedisError(_NO_PIPELINE)
 
 
-class TxnCommands:
-    def __init__(self, pool: redis.ConnectionPool) -> None:
-        self._pool = pool
+class _Commands:
+    def __init__(self, router: Router) -> None:
+        self._router = router
+
+    def _pin(self, read_committed: bool, key: str | bytes | None) -> _Pin:
+        return _Pin(self._router, read_committed, None if key is None else self._router.slot_of(key))
+
+
+class TxnCommands(_Commands):
+    @contextmanager
+    def _scope(self, pin: _Pin) -> Iterator[Transaction]:
+        try:
+            run_blocking(pin.open())
+            transaction = Transaction(pin)
+            yield transaction
+            with transaction._turn:
+                run_blocking(pin.commit())
+        finally:
+            run_blocking(pin.end())
 
     @contextmanager
-    def begin(self, *, read_committed: bool = False) -> Iterator[Transaction]:
-        """Commits at the end of the block, which may raise TransactionConflict. An exception in the block aborts."""
-        if self._pool.cache is not None:
-            raise redis.RedisError("a client-side cache would hide reads from the transaction: use a client without one")
-        pin, ended = _Pin(self._pool.get_connection()), False
-        try:
-            transaction = Transaction(self._pool, pin)
-            transaction.execute_command(*_begin(read_committed))
-            yield transaction
-            try:
-                transaction.execute_command(*_COMMIT)
-            except TransactionConflict:
-                ended = True
-                raise
-            ended = True
-        finally:
-            pin.end()
-            if not ended:
-                pin.connection.disconnect()  # aborts, whatever state the connection is in
-            self._pool.release(pin.connection)
+    def begin(self, *, read_committed: bool = False, key: str | bytes | None = None) -> Iterator[Transaction]:
+        """Commits at the end of the block, which may raise TransactionConflict. An exception in the block aborts.
 
-    def run(self, body: Callable[[Transaction], T], *, attempts: int = _ATTEMPTS, read_committed: bool = False) -> T:
+        In a cluster it runs on the node of `key`, by default on that of its first command.
+        """
+        with self._scope(self._pin(read_committed, key)) as transaction:
+            yield transaction
+
+    def run(
+        self, body: Callable[[Transaction], T], *, attempts: int = _ATTEMPTS, read_committed: bool = False, key: str | bytes | None = None
+    ) -> T:
         """Calls `body` in a transaction, again after each conflict, and returns what the committed call returned."""
+        pin = self._pin(read_committed, key)
         for pause in _pauses(attempts):
-            with suppress(TransactionConflict), self.begin(read_committed=read_committed) as transaction:
+            with suppress(TransactionConflict), self._scope(pin) as transaction:
                 return body(transaction)
+            pin = _Pin(self._router, read_committed, pin.slot)
             time.sleep(pause)
-        with self.begin(read_committed=read_committed) as transaction:
+        with self._scope(pin) as transaction:
             return body(transaction)
 
 
-class AsyncTxnCommands:
-    def __init__(self, pool: redis.asyncio.ConnectionPool) -> None:
-        self._pool = pool
+class AsyncTxnCommands(_Commands):
+    @asynccontextmanager
+    async def _scope(self, pin: _Pin) -> AsyncIterator[AsyncTransaction]:
+        try:
+            await run_async(pin.open())
+            transaction = AsyncTransaction(pin)
+            yield transaction
+            async with transaction._turn:
+                await run_async(pin.commit())
+        finally:
+            await run_async(pin.end())
 
     @asynccontextmanager
-    async def begin(self, *, read_committed: bool = False) -> AsyncIterator[AsyncTransaction]:
-        """Commits at the end of the block, which may raise TransactionConflict. An exception or a cancellation aborts."""
-        pin, ended = _Pin(await self._pool.get_connection()), False  # type: ignore[no-untyped-call]
-        try:
-            transaction = AsyncTransaction(self._pool, pin)
-            await transaction.execute_command(*_begin(read_committed))
-            yield transaction
-            try:
-                await transaction.execute_command(*_COMMIT)
-            except TransactionConflict:
-                ended = True
-                raise
-            ended = True
-        finally:
-            pin.end()
-            if not ended:
-                await pin.connection.disconnect(nowait=True)
-            await self._pool.release(pin.connection)
+    async def begin(self, *, read_committed: bool = False, key: str | bytes | None = None) -> AsyncIterator[AsyncTransaction]:
+        """Commits at the end of the block, which may raise TransactionConflict. An exception or a cancellation aborts.
 
-    async def run(self, body: Callable[[AsyncTransaction], Awaitable[T]], *, attempts: int = _ATTEMPTS, read_committed: bool = False) -> T:
+        In a cluster it runs on the node of `key`, by default on that of its first command.
+        """
+        async with self._scope(self._pin(read_committed, key)) as transaction:
+            yield transaction
+
+    async def run(
+        self,
+        body: Callable[[AsyncTransaction], Awaitable[T]],
+        *,
+        attempts: int = _ATTEMPTS,
+        read_committed: bool = False,
+        key: str | bytes | None = None,
+    ) -> T:
         """Awaits `body` in a transaction, again after each conflict, and returns what the committed call returned."""
+        pin = self._pin(read_committed, key)
         for pause in _pauses(attempts):
             with suppress(TransactionConflict):
-                async with self.begin(read_committed=read_committed) as transaction:
+                async with self._scope(pin) as transaction:
                     return await body(transaction)
+            pin = _Pin(self._router, read_committed, pin.slot)
             await asyncio.sleep(pause)
-        async with self.begin(read_committed=read_committed) as transaction:
+        async with self._scope(pin) as transaction:
             return await body(transaction)

@@ -63,6 +63,15 @@ class GraphEdge:
 
 
 @dataclass(frozen=True)
+class GraphHit:
+    """`score` is a cosine similarity: higher is nearer. `hops` counts the edges from the start."""
+
+    id: int
+    score: float
+    hops: int
+
+
+@dataclass(frozen=True)
 class GraphPath:
     nodes: list[GraphNode]
     edges: list[GraphEdge]

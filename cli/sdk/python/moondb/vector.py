@@ -1,5 +1,6 @@
 """client.vector"""
 
+import json
 import math
 from collections.abc import Sequence
 
@@ -45,15 +46,20 @@ class VectorCommands(Namespace[Runner]):
         ef_construction: int = 200,
         ef_runtime: int | None = None,
         quantization: str | None = None,
-        extra_schema: Schema = (),
+        extra_schema: Schema | None = (),
+        on: str = "HASH",
         retain_ms: int | None = None,
     ) -> Steps[None]:
-        """Indexes the hashes under `prefix`. `extra_schema` adds fields to filter by: {"topic": "TAG"}."""
+        """Indexes the hashes under `prefix`, or with on="JSON" the documents, whose vector is then the array `$.<field_name>`.
+
+        `extra_schema` adds fields to filter by: {"topic": "TAG"}, [("topic", "TAG")] or ["topic", "TAG"].
+        """
         options = ["TYPE", dtype, "DIM", dim, "DISTANCE_METRIC", metric, *option("QUANTIZATION", quantization)]
         if algorithm.upper() == "HNSW":
             options += ["M", m, "EF_CONSTRUCTION", ef_construction, *option("EF_RUNTIME", ef_runtime)]
-        command = _search.create_command(name, prefix, extra_schema, retain_ms=retain_ms)
-        yield [*command, field_name, "VECTOR", *_search.counted(algorithm, options)]
+        command = _search.create_command(name, prefix, extra_schema, on, retain_ms=retain_ms)
+        path = [f"$[{json.dumps(field_name)}]", "AS"] if on.upper() == "JSON" else []
+        yield [*command, *path, field_name, "VECTOR", *_search.counted(algorithm, options)]
 
     @operation
     def drop_index(self, name: str, delete_docs: bool = False) -> Steps[None]:

@@ -1,11 +1,7 @@
-"""client.workspace, and the pools of client.in_workspace()."""
+"""client.workspace"""
 
-import inspect
 from dataclasses import dataclass
 from typing import Any
-
-import redis
-import redis.asyncio
 
 from ._operation import Namespace, Runner, Steps, operation
 from ._search import as_dataclass, decode, option
@@ -69,36 +65,3 @@ class WorkspaceCommands(Namespace[Runner]):
     def drop(self, workspace_id: str) -> Steps[None]:
         """Deletes the workspace with all its keys and indexes."""
         yield ["WS", "DROP", workspace_id]
-
-
-# WS AUTH is part of each connection's handshake: sent as a command, it would bind one connection of the pool until it reconnects.
-
-
-def _pool_options(pool: Any, handshake: Any) -> dict[str, Any]:
-    # redis-py adds its maintenance state, which belongs to one pool, to these arguments.
-    options = {name: value for name, value in pool.connection_kwargs.items() if not name.startswith(("maint_", "orig_"))}
-    return {**options, "connection_class": pool.connection_class, "max_connections": pool.max_connections, "redis_connect_func": handshake}
-
-
-def _log_in(pool: Any, connection: Any) -> Any:
-    custom = pool.connection_kwargs.get("redis_connect_func")
-    return custom(connection) if custom else connection.on_connect()
-
-
-def bound_pool(pool: redis.ConnectionPool, workspace_id: str, token: str | None) -> redis.ConnectionPool:
-    def handshake(connection: Any) -> None:
-        _log_in(pool, connection)
-        connection.send_command("WS", "AUTH", workspace_id, *([token] if token else []), check_health=False)
-        connection.read_response()
-
-    return redis.ConnectionPool(**_pool_options(pool, handshake))
-
-
-def async_bound_pool(pool: redis.asyncio.ConnectionPool, workspace_id: str, token: str | None) -> redis.asyncio.ConnectionPool:
-    async def handshake(connection: Any) -> None:
-        if inspect.isawaitable(login := _log_in(pool, connection)):
-            await login
-        await connection.send_command("WS", "AUTH", workspace_id, *([token] if token else []), check_health=False)
-        await connection.read_response()
-
-    return redis.asyncio.ConnectionPool(**_pool_options(pool, handshake))

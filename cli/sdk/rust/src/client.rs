@@ -1,24 +1,25 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use redis::aio::{ConnectionLike, ConnectionManager, ConnectionManagerConfig, MultiplexedConnection};
-use redis::{Cmd, ErrorKind, FromRedisValue, InfoDict, IntoConnectionInfo, Pipeline, RedisFuture, Value, cmd};
+use redis::aio::{ConnectionLike, ConnectionManager, ConnectionManagerConfig};
+use redis::{Cmd, ConnectionInfo, ErrorKind, FromRedisValue, InfoDict, IntoConnectionInfo, Pipeline, RedisFuture, Value, cmd};
 
 use crate::encoding::millis;
-use crate::pool::Pool;
+use crate::router::{Router, Use, address_of};
+use crate::txn::Pinned;
+use crate::vector::DEFAULT_FIELD;
 use crate::{
-    CacheCommands, CdcCommands, Error, GraphCommands, QueueCommands, Result, SessionCommands, TemporalCommands, TextCommands,
-    TxnCommands, VectorCommands, WorkspaceCommands,
+    CacheCommands, CdcCommands, Error, Fields, GraphCommands, JsonCommands, QueueCommands, Result, SessionCommands,
+    TemporalCommands, TextCommands, TxnCommands, VectorCommands, WorkspaceCommands,
 };
 
-/// The connection of a transaction. Its end takes it away from all clones of the client.
-pub(crate) type Pinned = tokio::sync::Mutex<Option<MultiplexedConnection>>;
-
-/// Which connection commands take. Only the shared one reconnects: the others would lose their state on the server.
+/// Which connection a command takes.
 #[derive(Clone)]
 pub(crate) enum Route {
-    Shared,
-    Workspace(MultiplexedConnection),
+    /// The reconnecting connection to a single node.
+    Single,
+    /// The router's choice, in a cluster or a workspace.
+    Routed,
     Transaction(Weak<Pinned>),
 }
 
@@ -26,43 +27,94 @@ pub(crate) fn transaction_ended() -> Error {
     (ErrorKind::Client, "this transaction has ended: begin a new one").into()
 }
 
-/// A multiplexed connection that reconnects by itself. Clones are cheap and share it.
+/// The options of [`MoonClient::connect_opts`].
+#[derive(Debug, Clone, Copy)]
+pub struct ConnectOptions<'a> {
+    /// Bounds each attempt to connect and each reply. 30 seconds by default.
+    pub timeout: Duration,
+    /// On by default. If it is off, the client talks to the given node only.
+    pub follow_cluster: bool,
+    /// More nodes, as `host:port`, in case the first is down at the start.
+    pub seeds: &'a [&'a str],
+    /// How long a command waits for the cluster to recover. 15 seconds by default.
+    pub failover_timeout: Duration,
+}
+
+impl Default for ConnectOptions<'_> {
+    fn default() -> Self {
+        Self { timeout: Duration::from_secs(30), follow_cluster: true, seeds: &[], failover_timeout: Duration::from_secs(15) }
+    }
+}
+
+/// A client that reconnects by itself. Given any node of a cluster, it uses the whole cluster. Clones are cheap and share its
+/// connections.
 #[derive(Clone)]
 pub struct MoonClient {
     pub(crate) connection: ConnectionManager,
     pub(crate) route: Route,
-    pub(crate) pool: Arc<Pool>,
+    pub(crate) router: Arc<Router>,
+}
+
+async fn manage(info: ConnectionInfo, timeout: Duration) -> Result<ConnectionManager> {
+    let config = ConnectionManagerConfig::new()
+        .set_connection_timeout(Some(timeout))
+        .set_response_timeout(Some(timeout))
+        .set_number_of_retries(2);
+    ConnectionManager::new_with_config(redis::Client::open(info)?, config).await
 }
 
 impl MoonClient {
     /// Connects to `redis://user:password@host:port/db`, with a timeout of 30 seconds.
     pub async fn connect(url: impl IntoConnectionInfo) -> Result<Self> {
-        Self::connect_with_timeout(url, Duration::from_secs(30)).await
+        Self::connect_opts(url, ConnectOptions::default()).await
     }
 
     /// `timeout` bounds each attempt to connect and each reply.
     pub async fn connect_with_timeout(url: impl IntoConnectionInfo, timeout: Duration) -> Result<Self> {
-        let config = ConnectionManagerConfig::new()
-            .set_connection_timeout(Some(timeout))
-            .set_response_timeout(Some(timeout))
-            .set_number_of_retries(2);
-        let client = redis::Client::open(url)?;
-        let connection = ConnectionManager::new_with_config(client.clone(), config).await?;
-        Ok(Self { connection, route: Route::Shared, pool: Arc::new(Pool::new(client, timeout)) })
+        Self::connect_opts(url, ConnectOptions { timeout, ..ConnectOptions::default() }).await
     }
 
-    /// A new client that is bound to a workspace. It does not reconnect: after a connection error, call this again.
+    /// Like [`connect`](Self::connect), with the options for a cluster.
+    pub async fn connect_opts(url: impl IntoConnectionInfo, options: ConnectOptions<'_>) -> Result<Self> {
+        let info = url.into_connection_info()?;
+        let mut seeds = vec![address_of(&info)];
+        for seed in options.seeds.iter().filter(|_| options.follow_cluster) {
+            seeds.push(address_of(&format!("redis://{seed}").into_connection_info()?));
+        }
+        let router = |clustered| Router::new(info.clone(), seeds.clone(), clustered, options.timeout, options.failover_timeout);
+        let mut outcome = manage(info.clone(), options.timeout).await;
+        for seed in &seeds[1..] {
+            if outcome.as_ref().is_err_and(Error::is_io_error) {
+                outcome = manage(router(false).info_for(seed)?, options.timeout).await;
+            }
+        }
+        let mut connection = outcome?;
+        let clustered = options.follow_cluster
+            && Fields::of(&connection.req_packed_command(&cmd("HELLO")).await?)?
+                .get("mode")
+                .is_ok_and(|mode: String| mode == "cluster");
+        Ok(Self { connection, route: if clustered { Route::Routed } else { Route::Single }, router: Arc::new(router(clustered)) })
+    }
+
+    /// Whether this client follows a cluster.
+    pub fn is_cluster(&self) -> bool {
+        self.router.clustered
+    }
+
+    /// A new client, all of whose connections are bound to a workspace.
     pub async fn in_workspace(&self, id: &str, token: Option<&str>) -> Result<Self> {
-        let pool = Arc::new(self.pool.with_handshake(cmd("WS").arg(("AUTH", id, token)).clone()));
-        Ok(Self { connection: self.connection.clone(), route: Route::Workspace(pool.take().await?), pool })
+        let router = Arc::new(self.router.bound(cmd("WS").arg(("AUTH", id, token)).clone()));
+        router.reach(None, false, Use::Read).await?; // A wrong id or token fails here.
+        Ok(Self { connection: self.connection.clone(), route: Route::Routed, router })
     }
 
-    /// The connection of the `redis` crate.
+    /// The connection of the `redis` crate. In a cluster it leads to the first node only, and follows no redirect.
     ///
     /// # Panics
     /// In a transaction or workspace, which that connection would bypass.
     pub fn inner_mut(&mut self) -> &mut ConnectionManager {
-        assert!(matches!(self.route, Route::Shared), "in a transaction or workspace, use the MoonClient itself");
+        let is_plain = !matches!(self.route, Route::Transaction(_)) && !self.router.is_bound();
+        assert!(is_plain, "in a transaction or workspace, use the MoonClient itself");
         &mut self.connection
     }
 
@@ -78,7 +130,7 @@ impl MoonClient {
 
     /// A cache that finds answers to similar questions.
     pub fn cache(&self) -> CacheCommands {
-        CacheCommands(self.clone())
+        CacheCommands(self.clone(), DEFAULT_FIELD.into())
     }
 
     /// Searches that do not repeat what they returned before.
@@ -89,6 +141,11 @@ impl MoonClient {
     /// Property graphs and Cypher.
     pub fn graph(&self) -> GraphCommands {
         GraphCommands(self.clone())
+    }
+
+    /// JSON documents.
+    pub fn json(&self) -> JsonCommands {
+        JsonCommands(self.clone())
     }
 
     /// Transactions over keys, indexes, graphs and queues.
@@ -116,7 +173,7 @@ impl MoonClient {
         CdcCommands(self.clone())
     }
 
-    /// All sections of INFO.
+    /// All sections of one node's INFO.
     pub async fn info(&self) -> Result<InfoDict> {
         self.run(cmd("INFO").arg("everything")).await
     }
@@ -126,43 +183,38 @@ impl MoonClient {
         command.query_async(&mut self.clone()).await
     }
 
-    pub(crate) async fn own_connection(&self) -> Result<MultiplexedConnection> {
+    pub(crate) fn check_outside_transaction(&self) -> Result<()> {
         if let Route::Transaction(_) = self.route {
             return Err((ErrorKind::Client, "a transaction cannot block or begin another: use the client outside of it").into());
         }
-        self.pool.take().await
+        Ok(())
     }
 
     /// Appends BLOCK, and waits where no other command is held up.
     pub(crate) async fn run_blocking(&self, command: &mut Cmd, block: Option<Duration>) -> Result<Value> {
         let Some(block) = block else { return self.run(command).await };
-        let mut connection = self.own_connection().await?;
-        connection.set_response_timeout(if block.is_zero() { Duration::MAX } else { block.saturating_add(self.pool.timeout) });
-        let reply = command.arg(("BLOCK", millis(block))).query_async(&mut connection).await?;
-        self.pool.give_back(connection);
-        Ok(reply)
+        self.check_outside_transaction()?;
+        self.router.execute(command.arg(("BLOCK", millis(block))), Some(block)).await?.extract_error()
     }
 }
 
 impl ConnectionLike for MoonClient {
     fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
-        match &mut self.route {
-            Route::Shared => self.connection.req_packed_command(command),
-            Route::Workspace(connection) => connection.req_packed_command(command),
-            Route::Transaction(pinned) => Box::pin(async move {
-                let pinned = pinned.upgrade().ok_or_else(transaction_ended)?;
-                pinned.lock().await.as_mut().ok_or_else(transaction_ended)?.req_packed_command(command).await
-            }),
+        match &self.route {
+            Route::Single => self.connection.req_packed_command(command),
+            Route::Routed => Box::pin(self.router.execute(command, None)),
+            Route::Transaction(pinned) => {
+                Box::pin(async move { pinned.upgrade().ok_or_else(transaction_ended)?.lock().await.execute(command).await })
+            }
         }
     }
 
     fn req_packed_commands<'a>(&'a mut self, pipeline: &'a Pipeline, offset: usize, count: usize) -> RedisFuture<'a, Vec<Value>> {
-        match &mut self.route {
-            Route::Shared => self.connection.req_packed_commands(pipeline, offset, count),
-            Route::Workspace(connection) => connection.req_packed_commands(pipeline, offset, count),
+        match &self.route {
+            Route::Single => self.connection.req_packed_commands(pipeline, offset, count),
+            Route::Routed => Box::pin(self.router.execute_all(pipeline, offset, count)),
             Route::Transaction(pinned) => Box::pin(async move {
-                let pinned = pinned.upgrade().ok_or_else(transaction_ended)?;
-                pinned.lock().await.as_mut().ok_or_else(transaction_ended)?.req_packed_commands(pipeline, offset, count).await
+                pinned.upgrade().ok_or_else(transaction_ended)?.lock().await.execute_all(pipeline, offset, count).await
             }),
         }
     }

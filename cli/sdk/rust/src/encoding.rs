@@ -11,6 +11,13 @@ pub fn decode_vector(blob: &[u8]) -> Option<Vec<f32>> {
     rest.is_empty().then(|| values.iter().copied().map(f32::from_le_bytes).collect())
 }
 
+/// Weights by dimension, as a SPARSE field holds them.
+pub fn encode_sparse(weights: &[(u32, f32)]) -> Vec<u8> {
+    let mut sorted = weights.to_vec();
+    sorted.sort_by_key(|(dimension, _)| *dimension);
+    sorted.iter().flat_map(|(dimension, weight)| [dimension.to_le_bytes(), weight.to_le_bytes()]).flatten().collect()
+}
+
 fn is_syntax(c: char) -> bool {
     c.is_ascii() && !c.is_ascii_alphanumeric() && c != '_'
 }

@@ -16,6 +16,42 @@ pub struct QueryResult {
     pub stats: Vec<String>,
 }
 
+/// Times in Unix milliseconds. By default: the present graph, with all its nodes and edges.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct GraphTime {
+    /// Hides what was not valid then.
+    pub valid_at: Option<i64>,
+    /// Reads a retained graph as it was then.
+    pub as_of: Option<i64>,
+}
+
+/// Which edges of a node are followed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Direction {
+    In,
+    Out,
+    #[default]
+    Both,
+}
+
+/// By default: all edges, and each node's first vector of the query's length.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct VsearchOptions<'a> {
+    pub field: Option<&'a str>,
+    pub edge_type: Option<&'a str>,
+    pub direction: Direction,
+}
+
+/// A node that [`GraphCommands::vsearch`] found.
+#[derive(Debug, Clone, PartialEq)]
+pub struct GraphHit {
+    pub id: i64,
+    /// A cosine similarity: higher is nearer.
+    pub score: f64,
+    /// The number of edges from the start.
+    pub hops: usize,
+}
+
 /// See [`MoonClient::graph`].
 pub struct GraphCommands(pub(crate) MoonClient);
 
@@ -56,17 +92,22 @@ impl GraphCommands {
 
     /// Pass users' values in `params` and write `$name` in the query.
     pub async fn query_with_params(&self, graph: &str, cypher: &str, params: Params<'_>) -> Result<QueryResult> {
-        self.run("GRAPH.QUERY", graph, cypher, params, None).await
+        self.run("GRAPH.QUERY", graph, cypher, params, GraphTime::default()).await
     }
 
     /// Like [`query_with_params`](Self::query_with_params), but a write is an error.
     pub async fn ro_query(&self, graph: &str, cypher: &str, params: Params<'_>) -> Result<QueryResult> {
-        self.run("GRAPH.RO_QUERY", graph, cypher, params, None).await
+        self.run("GRAPH.RO_QUERY", graph, cypher, params, GraphTime::default()).await
     }
 
     /// Like [`ro_query`](Self::ro_query), over the nodes and edges that were valid at a time in Unix milliseconds.
     pub async fn query_at(&self, graph: &str, cypher: &str, params: Params<'_>, valid_at: i64) -> Result<QueryResult> {
-        self.run("GRAPH.RO_QUERY", graph, cypher, params, Some(valid_at)).await
+        self.query_in_time(graph, cypher, params, GraphTime { valid_at: Some(valid_at), as_of: None }).await
+    }
+
+    /// Like [`ro_query`](Self::ro_query), in valid time, in the retained past, or both.
+    pub async fn query_in_time(&self, graph: &str, cypher: &str, params: Params<'_>, time: GraphTime) -> Result<QueryResult> {
+        self.run("GRAPH.RO_QUERY", graph, cypher, params, time).await
     }
 
     /// The plan, a line for each operator.
@@ -77,6 +118,51 @@ impl GraphCommands {
     /// Runs the query and returns its plan with rows and times.
     pub async fn profile(&self, graph: &str, cypher: &str) -> Result<Vec<String>> {
         self.0.run(cmd("GRAPH.PROFILE").arg((graph, cypher))).await
+    }
+
+    /// Like [`explain`](Self::explain), with parameters.
+    pub async fn explain_with_params(&self, graph: &str, cypher: &str, params: Params<'_>) -> Result<Vec<String>> {
+        self.explain(graph, &with_params(cypher, params)?).await
+    }
+
+    /// Like [`profile`](Self::profile), with parameters.
+    pub async fn profile_with_params(&self, graph: &str, cypher: &str, params: Params<'_>) -> Result<Vec<String>> {
+        self.profile(graph, &with_params(cypher, params)?).await
+    }
+
+    /// The `k` nodes within `hops` edges of `start` whose vectors are most similar. `start` is an id or a name.
+    pub async fn vsearch(
+        &self,
+        graph: &str,
+        start: impl ToString,
+        hops: usize,
+        k: usize,
+        vector: &[f32],
+        options: VsearchOptions<'_>,
+    ) -> Result<Vec<GraphHit>> {
+        // As text, because the server would take bytes that happen to spell a number for text.
+        let numbers = vector.iter().map(|value| format!("{value:?}")).collect::<Vec<_>>().join(" ");
+        let direction = format!("{:?}", options.direction).to_uppercase();
+        let filter = (option("FIELD", options.field), option("TYPE", options.edge_type), "DIRECTION", direction);
+        let reply = self.0.run(cmd("GRAPH.VSEARCH").arg((graph, start.to_string(), hops, k, numbers, filter))).await?;
+        let hit = |row: Fields| Ok(GraphHit { id: row.get("id")?, score: row.get("score")?, hops: row.get("graph_distance")? });
+        items(&reply).iter().map(|row| hit(Fields::of(row)?)).collect()
+    }
+
+    /// Like [`add_node`](Self::add_node), with a vector for [`vsearch`](Self::vsearch) in the property `vector_field`.
+    pub async fn add_node_with_vector(
+        &self,
+        graph: &str,
+        label: &str,
+        properties: Params<'_>,
+        vector_field: &str,
+        vector: &[f32],
+    ) -> Result<i64> {
+        let (label, field) = (identifier(label), identifier(vector_field));
+        let cypher = format!("CREATE (n:{label}) SET n = $properties SET n.{field} = vecf32($vector) RETURN id(n)");
+        let vector = GraphValue::List(vector.iter().map(|&value| f64::from(value).into()).collect());
+        let params = [("properties", map_of(properties)), ("vector", vector)];
+        self.created_id(graph, &cypher, &params).await?.ok_or_else(|| unexpected("an id"))
     }
 
     /// Returns the node's id.
@@ -109,31 +195,33 @@ impl GraphCommands {
     }
 
     /// Not kept between queries: a graph can be deleted and built again.
-    async fn names(&self, graph: &str) -> Result<Names> {
+    async fn names(&self, graph: &str, as_of: Option<i64>) -> Result<Names> {
         let mut pipeline = redis::pipe();
         for procedure in ["labels", "relationshipTypes", "propertyKeys"] {
-            pipeline.cmd("GRAPH.RO_QUERY").arg((graph, format!("CALL db.{procedure}()")));
+            pipeline.cmd("GRAPH.RO_QUERY").arg((graph, format!("CALL db.{procedure}()"), option("AS_OF", as_of)));
         }
         let (labels, types, properties): (Value, Value, Value) = pipeline.query_async(&mut self.0.clone()).await?;
         let read = |table| last_column(items(table).get(1).ok_or_else(|| unexpected("rows"))?);
         Ok(Names { labels: read(&labels)?, types: read(&types)?, properties: read(&properties)? })
     }
 
-    async fn run(
-        &self,
-        command: &str,
-        graph: &str,
-        cypher: &str,
-        params: Params<'_>,
-        valid_at: Option<i64>,
-    ) -> Result<QueryResult> {
+    async fn run(&self, command: &str, graph: &str, cypher: &str, params: Params<'_>, time: GraphTime) -> Result<QueryResult> {
         let query = with_params(cypher, params)?;
-        let reply: Value =
-            self.0.run(cmd(command).arg((graph, query, "--compact", "--iso-times", option("VALID_AT", valid_at)))).await?;
+        let reply: Value = self
+            .0
+            .run(cmd(command).arg((
+                graph,
+                query,
+                "--compact",
+                "--iso-times",
+                option("VALID_AT", time.valid_at),
+                option("AS_OF", time.as_of),
+            )))
+            .await?;
         match items(&reply) {
             [stats] => Ok(QueryResult { stats: parse(stats)?, ..QueryResult::default() }),
             [header, body, stats] => {
-                let names = if needs_names(body) { self.names(graph).await? } else { Names::default() };
+                let names = if needs_names(body) { self.names(graph, time.as_of).await? } else { Names::default() };
                 let rows = items(body).iter().map(|row| names.read_all(row)).collect::<Result<_>>()?;
                 Ok(QueryResult { headers: last_column(header)?, rows, stats: parse(stats)? })
             }

@@ -90,6 +90,13 @@ impl QueueCommands {
         messages(self.0.run_blocking(&mut mq(("POP", queue, "COUNT", count, "WITHRECEIPTS")), block).await?)
     }
 
+    /// Like [`pop`](Self::pop), with another lease than the queue's.
+    pub async fn pop_for(&self, queue: &str, count: usize, block: Option<Duration>, lease: Duration) -> Result<Vec<Message>> {
+        messages(
+            self.0.run_blocking(&mut mq(("POP", queue, "COUNT", count, "LEASE", millis(lease), "WITHRECEIPTS")), block).await?,
+        )
+    }
+
     /// Deletes leased messages and returns how many. Fails with the code LEASEEXPIRED if one was delivered again.
     pub async fn ack(&self, queue: &str, messages: &[Message]) -> Result<u64> {
         self.settle("ACK", queue, messages, None).await

@@ -3,7 +3,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use redis::cmd;
 
-use crate::{MoonClient, Result, SearchResult};
+use crate::{MoonClient, Result, SearchOptions, SearchResult};
 
 /// See [`MoonClient::session`]. A session is a sorted set of the keys that it was given, by time.
 pub struct SessionCommands(pub(crate) MoonClient);
@@ -11,8 +11,20 @@ pub struct SessionCommands(pub(crate) MoonClient);
 impl SessionCommands {
     /// The `k` nearest documents that the session has not seen. Searches that run at the same time may overlap.
     pub async fn search(&self, index: &str, session: &str, vector: &[f32], k: usize) -> Result<Vec<SearchResult>> {
+        self.search_opts(index, session, vector, k, SearchOptions::default()).await
+    }
+
+    /// Like [`search`](Self::search), with a filter, another vector field or fewer returned fields.
+    pub async fn search_opts(
+        &self,
+        index: &str,
+        session: &str,
+        vector: &[f32],
+        k: usize,
+        options: SearchOptions<'_>,
+    ) -> Result<Vec<SearchResult>> {
         let seen: HashSet<_> = self.history(session).await?.into_iter().collect();
-        let mut hits = self.0.vector().search(index, vector, k + seen.len()).await?;
+        let mut hits = self.0.vector().search_opts(index, vector, k + seen.len(), options).await?;
         hits.retain(|hit| !seen.contains(&hit.key));
         hits.truncate(k);
         if !hits.is_empty() {

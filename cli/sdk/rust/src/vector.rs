@@ -1,11 +1,12 @@
+use std::collections::HashSet;
 use std::time::Duration;
 
-use redis::{Cmd, cmd};
+use redis::{Cmd, ToRedisArgs, cmd};
 
 use crate::encoding::option;
 use crate::reply::{items, nearest};
 use crate::text::create_command;
-use crate::{Fields, MoonClient, Result, SearchResult, encode_vector, escape};
+use crate::{Fields, GraphValue, KeyType, MoonClient, Result, SearchResult, TextIndexOptions, encode_vector, escape};
 
 pub(crate) const DEFAULT_FIELD: &str = "vec";
 pub(crate) const DISTANCE: &str = "__vec_score";
@@ -40,6 +41,41 @@ impl VectorIndexOptions<'_> {
     }
 }
 
+/// The rarer options of an index. By default: HNSW over FLOAT32 vectors in hashes.
+#[derive(Debug, Clone, Copy)]
+pub struct IndexTuning<'a> {
+    /// With [`KeyType::Json`] the vector is the array `$.<field>`.
+    pub on: KeyType,
+    /// `HNSW` or `FLAT`.
+    pub algorithm: &'a str,
+    /// Such as `FLOAT16`. Search such an index with [`VectorCommands::search_raw`].
+    pub dtype: &'a str,
+    pub ef_runtime: Option<usize>,
+    pub quantization: Option<&'a str>,
+}
+
+impl Default for IndexTuning<'_> {
+    fn default() -> Self {
+        Self { on: KeyType::Hash, algorithm: "HNSW", dtype: "FLOAT32", ef_runtime: None, quantization: None }
+    }
+}
+
+/// By default: two hops along graphs, each adding 0.1 to the distance, from the field `vec`.
+#[derive(Debug, Clone, Copy)]
+pub struct NavigateOptions<'a> {
+    pub hops: usize,
+    pub hop_penalty: f64,
+    /// A TAG field that holds keys.
+    pub links: Option<&'a str>,
+    pub field: &'a str,
+}
+
+impl Default for NavigateOptions<'_> {
+    fn default() -> Self {
+        Self { hops: 2, hop_penalty: 0.1, links: None, field: DEFAULT_FIELD }
+    }
+}
+
 /// By default: the field `vec`, all documents, all their fields.
 #[derive(Debug, Clone, Copy)]
 pub struct SearchOptions<'a> {
@@ -59,14 +95,9 @@ impl Default for SearchOptions<'_> {
 
 impl SearchOptions<'_> {
     /// Appends the KNN query and its vector.
-    pub(crate) fn knn<'c>(&self, command: &'c mut Cmd, vector: &[f32], k: usize) -> &'c mut Cmd {
+    pub(crate) fn knn<'c>(&self, command: &'c mut Cmd, blob: &[u8], k: usize) -> &'c mut Cmd {
         let among = self.filter.map_or("*".into(), |filter| format!("({filter})"));
-        command.arg(format!("{among}=>[KNN {k} @{} $vector]", escape(self.field))).arg((
-            "PARAMS",
-            2,
-            "vector",
-            encode_vector(vector),
-        ));
+        command.arg(format!("{among}=>[KNN {k} @{} $vector]", escape(self.field))).arg(("PARAMS", 2, "vector", blob));
         command
             .arg(self.return_fields.map(|fields| ("RETURN", fields.len() + 1, DISTANCE, fields)))
             .arg(option("AS_OF", self.as_of))
@@ -90,14 +121,24 @@ pub struct VectorCommands(pub(crate) MoonClient);
 impl VectorCommands {
     /// Hashes that exist already are indexed in the background.
     pub async fn create_index(&self, name: &str, options: VectorIndexOptions<'_>) -> Result<()> {
+        self.create_index_opts(name, options, IndexTuning::default()).await
+    }
+
+    /// Like [`create_index`](Self::create_index), over JSON, or with another algorithm or number type.
+    pub async fn create_index_opts(&self, name: &str, options: VectorIndexOptions<'_>, tuning: IndexTuning<'_>) -> Result<()> {
         let metric = match options.metric {
             Metric::L2 => "L2",
             Metric::Cosine => "COSINE",
             Metric::InnerProduct => "IP",
         };
-        let mut command = create_command(name, options.prefix, options.extra_schema, options.retain);
-        command.arg((options.field, "VECTOR", "HNSW", 10, "TYPE", "FLOAT32", "DIM", options.dim, "DISTANCE_METRIC", metric));
-        self.0.run(command.arg(("M", options.m, "EF_CONSTRUCTION", options.ef_construction))).await
+        let common = ("TYPE", tuning.dtype, "DIM", options.dim, "DISTANCE_METRIC", metric);
+        let graph = ("M", options.m, "EF_CONSTRUCTION", options.ef_construction, option("EF_RUNTIME", tuning.ef_runtime));
+        let is_hnsw = tuning.algorithm.eq_ignore_ascii_case("HNSW");
+        let words = (common, option("QUANTIZATION", tuning.quantization), is_hnsw.then_some(graph)).to_redis_args();
+        let path = (tuning.on == KeyType::Json).then(|| (format!("$[{}]", serde_json::Value::from(options.field)), "AS"));
+        let definition = TextIndexOptions { on: tuning.on, language: None, retain: options.retain };
+        let mut command = create_command(name, options.prefix, options.extra_schema, definition);
+        self.0.run(command.arg((path, options.field, "VECTOR", tuning.algorithm, words.len(), words))).await
     }
 
     /// `delete_docs` also deletes the hashes, so other indexes over them lose them too.
@@ -135,19 +176,74 @@ impl VectorCommands {
         k: usize,
         options: SearchOptions<'_>,
     ) -> Result<Vec<SearchResult>> {
-        nearest(&self.0.run(options.knn(cmd("FT.SEARCH").arg(index), vector, k).arg(("LIMIT", 0, k))).await?, DISTANCE)
+        self.search_raw(index, &encode_vector(vector), k, options).await
+    }
+
+    /// Like [`search_opts`](Self::search_opts), with a vector that is encoded as the field's number type.
+    pub async fn search_raw(&self, index: &str, blob: &[u8], k: usize, options: SearchOptions<'_>) -> Result<Vec<SearchResult>> {
+        nearest(&self.0.run(options.knn(cmd("FT.SEARCH").arg(index), blob, k).arg(("LIMIT", 0, k))).await?, DISTANCE)
     }
 
     /// Documents like those with the keys `positive` and unlike `negative`, without these examples.
     pub async fn recommend(&self, index: &str, positive: &[&str], negative: &[&str], k: usize) -> Result<Vec<SearchResult>> {
+        self.recommend_by(index, positive, negative, k, None).await
+    }
+
+    /// Like [`recommend`](Self::recommend), by the given vector field.
+    pub async fn recommend_by(
+        &self,
+        index: &str,
+        positive: &[&str],
+        negative: &[&str],
+        k: usize,
+        field: Option<&str>,
+    ) -> Result<Vec<SearchResult>> {
         let unlike = (!negative.is_empty()).then_some(("NEGATIVE", negative));
-        nearest(&self.0.run(cmd("FT.RECOMMEND").arg((index, "POSITIVE", positive, unlike, "K", k))).await?, DISTANCE)
+        let args = (index, "POSITIVE", positive, unlike, "K", k, option("FIELD", field));
+        nearest(&self.0.run(cmd("FT.RECOMMEND").arg(args)).await?, DISTANCE)
     }
 
     /// Ranks the nearest documents together with those they link to. `links` is a TAG field that holds keys.
     pub async fn navigate(&self, index: &str, vector: &[f32], k: usize, hops: usize, links: &str) -> Result<Vec<SearchResult>> {
+        self.navigate_opts(index, vector, k, NavigateOptions { hops, links: Some(links), ..NavigateOptions::default() }).await
+    }
+
+    /// Like [`navigate`](Self::navigate), with all options.
+    pub async fn navigate_opts(
+        &self,
+        index: &str,
+        vector: &[f32],
+        k: usize,
+        options: NavigateOptions<'_>,
+    ) -> Result<Vec<SearchResult>> {
         let mut command = cmd("FT.NAVIGATE");
-        SearchOptions::default().knn(command.arg(index), vector, k).arg(("HOPS", hops, "LINKS", links));
+        SearchOptions { field: options.field, ..SearchOptions::default() }
+            .knn(command.arg(index), &encode_vector(vector), k)
+            .arg(("HOPS", options.hops, "HOP_PENALTY", options.hop_penalty, option("LINKS", options.links)));
         nearest(&self.0.run(&command).await?, "__final_score")
+    }
+
+    /// The keys within `depth` edges of `keys`, each with its number of hops. Nodes name their documents in the property `_key`.
+    pub async fn expand(&self, keys: &[&str], depth: usize, graph: &str) -> Result<Vec<(String, usize)>> {
+        let keys = GraphValue::List(keys.iter().map(|&key| key.into()).collect());
+        let start = self.0.graph().ro_query(graph, "MATCH (a) WHERE a._key IN $keys RETURN id(a)", &[("keys", keys)]).await?;
+        let mut frontier = start.rows.concat();
+        let id = |cell: &GraphValue| if let GraphValue::Int(id) = cell { Some(*id) } else { None };
+        let (mut seen, mut found): (HashSet<_>, _) = (frontier.iter().map(id).collect(), Vec::new());
+        for hops in 1..=depth {
+            if frontier.is_empty() {
+                break;
+            }
+            let query = "MATCH (a)--(b) WHERE id(a) IN $ids RETURN DISTINCT id(b), b._key";
+            let ids = GraphValue::List(std::mem::take(&mut frontier));
+            for row in self.0.graph().ro_query(graph, query, &[("ids", ids)]).await?.rows {
+                let [node, key] = &row[..] else { continue };
+                if seen.insert(id(node)) {
+                    frontier.push(node.clone());
+                    found.extend(if let GraphValue::String(key) = key { Some((key.clone(), hops)) } else { None });
+                }
+            }
+        }
+        Ok(found)
     }
 }

@@ -103,9 +103,10 @@ class Collection:
         for record in records:
             if len(record.vector) != info.dimension:
                 raise ValueError(f"{record.id!r} has {len(record.vector)} dimensions, the index {self._index!r} has {info.dimension}")
-        for start in range(0, len(records), _BATCH):
+        batch = 1 if self.client.is_cluster() else _BATCH  # In a cluster a transaction stays within one slot.
+        for start in range(0, len(records), batch):
             with self.client.pipeline() as transaction:
-                for record in records[start : start + _BATCH]:
+                for record in records[start : start + batch]:
                     transaction.unlink(self._prefix + record.id)
                     transaction.hset(self._prefix + record.id, mapping=self._hash_of(record, info))
                 transaction.execute()
