@@ -1,4 +1,5 @@
-/* Values of directives: text to value and back, by type. */
+/* node/config/config.c: converts the values of directives from text and back, according to their
+ * type. The main thread calls it while loading, and workers do for CONFIG. */
 #include "node/config/config_priv.h"
 
 #include <pthread.h>
@@ -38,7 +39,7 @@ const struct config_subject *config__subject_of_line(struct bytes word)
     return NULL;
 }
 
-/* Texts of directives without a target, by place in the table; NULL: the preset. */
+/* The values of directives without a target, indexed like the table. NULL means the default. */
 static char **kept;
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
@@ -74,7 +75,8 @@ const struct directive *config__find(struct bytes name)
     return NULL;
 }
 
-/* ---- text to value. One static buffer for composed errors: only the thread that sets uses it. */
+/* ---- text to value. Composed errors share one static buffer, because only one thread sets
+ * values at a time. */
 
 static char error_text[512];
 
@@ -106,7 +108,7 @@ static bool in_range(const struct directive *d, int64_t v, bool overflown, const
     return false;
 }
 
-/* Redis reads "" as 0, and what is too large as the largest, which is out of range. */
+/* As in Redis, "" reads as 0, and a number that overflows is reported as out of range. */
 static bool parse_size(struct bytes text, int64_t *out, bool *overflown)
 {
     uint64_t bytes = 0;
@@ -281,7 +283,7 @@ static bool set_by_type(const struct directive *d, struct bytes text, bool apply
     assert(false);
 }
 
-/* Two texts that were found good mean the same value. */
+/* Tells whether two valid texts mean the same value. */
 static bool same_value(const struct directive *d, struct bytes a, struct bytes b)
 {
     bool bool_a, bool_b;
@@ -316,7 +318,8 @@ bool config__is_value(const struct directive *d, struct bytes text)
     return same;
 }
 
-/* Settings are loaded: what follows from them waits until all are known. */
+/* This is false while settings are being loaded. Hooks do not run then, because they may depend
+ * on other settings. */
 static bool started;
 
 void config__start(void)
@@ -361,7 +364,7 @@ void config__print(const struct directive *d, struct buf *out)
         buf_addf(out, "%s", *(const bool *)d->target ? "yes" : "no");
         return;
     case CONFIG_U32:
-        /* list-max-listpack-size is signed; all others stay below 2^31 or are counts */
+        /* Only list-max-listpack-size can be negative. */
         if (d->min < 0)
             buf_addf(out, "%d", *(const int32_t *)d->target);
         else
@@ -380,7 +383,8 @@ void config__print(const struct directive *d, struct buf *out)
     case CONFIG_ENUM:
         for (const struct config_name *n = d->names; n->name != NULL; n++) {
             if (n->value != *(const uint32_t *)d->target) continue;
-            buf_addf(out, "%s", n->name); /* the first of several that mean the same */
+            /* Of several names for one value, the first is printed. */
+            buf_addf(out, "%s", n->name);
             return;
         }
         return;

@@ -1,4 +1,5 @@
-/* CONFIG REWRITE: the values in force, back into the file that was read. */
+/* node/config/config_file.c: CONFIG REWRITE writes the current values back into the file that
+ * was loaded, keeping its comments and order. A mutex lets one rewrite run at a time. */
 #include <errno.h>
 #include <fcntl.h>
 #include <pthread.h>
@@ -32,9 +33,9 @@ static void add_quoted(struct buf *out, struct bytes text)
     buf_add_byte(out, '"');
 }
 
-/* ---- lines that say what they shall, though not the value in force by themselves */
+/* ---- lines that stay correct although none of them states the whole value */
 
-/* By place in the table: the value that followed from the files at the start. */
+/* The value that resulted from the files at the start, indexed like the table. */
 static struct buf *followed;
 
 void config__remember(const struct directive *d, struct bytes text)
@@ -52,7 +53,7 @@ static bool still_follows(const struct directive *d)
     return text->len > 0 && config__is_value(d, buf_bytes(text));
 }
 
-/* ---- lines of known directives get their values, the rest stays as it is */
+/* ---- rewriting lines. Directives get their current values, and all other lines are kept. */
 
 static void add_directive(const struct directive *d, struct buf *out)
 {
@@ -60,7 +61,7 @@ static void add_directive(const struct directive *d, struct buf *out)
     buf_init(&value, MEM_NODE);
     config__print(d, &value);
     buf_addf(out, "%s ", d->name);
-    /* Lists and repeated ones are several words; a string is one. */
+    /* A list or a repeated directive is written as several words, a string as one. */
     if (d->type == CONFIG_LIST || d->repeats)
         buf_add_bytes(out, value.len > 0 ? buf_bytes(&value) : BYTES_LIT("\"\""));
     else
@@ -69,7 +70,7 @@ static void add_directive(const struct directive *d, struct buf *out)
     buf_free(&value);
 }
 
-/* The words of a line mean what d is now: the line, with its comment, may stay. */
+/* Tells whether a line already means d's current value, so that it can stay with its comment. */
 static bool says_value(const struct directive *d, const struct bytes *words, int n)
 {
     bool flag, same = false;
@@ -85,13 +86,15 @@ static bool says_value(const struct directive *d, const struct bytes *words, int
     return same;
 }
 
-/* All users are written anew. */
+/* Tells whether a subject writes this line itself, as for `user`. Such lines are dropped and
+ * written anew. */
 static bool is_subject_line(const struct config_words *words)
 {
     return words->count > 0 && config__subject_of_line(words->at[0]) != NULL;
 }
 
-/* lines: words with one space between. Hashes of passwords stay as they are. */
+/* Appends lines whose words are separated by single spaces, quoting each word as needed.
+ * Password hashes are not quoted. */
 static void add_lines(struct bytes lines, struct buf *out)
 {
     for (size_t at = 0, from = 0; at < lines.len; at++) {
@@ -124,7 +127,7 @@ static void rewrite_lines(struct bytes old, struct buf *out, bool *seen)
             add_directive(d, out);
         }
         if (first && !still_follows(d))
-            seen[d - config__table] = true; /* the next one may stay, too */
+            seen[d - config__table] = true; /* Later lines of this directive are dropped. */
         config__free_words(&words);
     }
 }
@@ -140,12 +143,12 @@ static bool write_all(int fd, struct bytes text)
     return true;
 }
 
-/* Without it the rename may be undone by a power loss. */
+/* Syncs the directory of a file. Otherwise a power loss could undo the rename. */
 static bool sync_dir_of(const char *path)
 {
     char dir[256];
     (void)snprintf(dir, sizeof dir, "%s", path);
-    char *slash = strrchr(dir, '/'); /* the path is absolute */
+    char *slash = strrchr(dir, '/'); /* The path is absolute, so it has a slash. */
     slash[slash == dir] = 0;
     int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     bool ok = fd >= 0 && fsync(fd) == 0;
@@ -153,31 +156,33 @@ static bool sync_dir_of(const char *path)
     return ok;
 }
 
-/* Only who is root may give a file away. The others do not try: services have filters that kill for it. */
+/* Gives the new file the owner of the old one. Only root tries to change the user, because the
+ * seccomp filter of a service may kill the process for it. */
 static void give_owner(int fd, const struct stat *was)
 {
     struct stat is;
     if (fstat(fd, &is) != 0 || (is.st_uid == was->st_uid && is.st_gid == was->st_gid)) return;
     if (is.st_uid != was->st_uid && geteuid() != 0) return;
     bool owned = fchown(fd, was->st_uid, was->st_gid) == 0;
-    (void)owned; /* refused: then it is ours */
+    (void)owned; /* If that is refused, the file stays ours. */
 }
 
-/* Gives the new file what the old one had. */
+/* Writes and syncs the new file, with the owner and mode of the old one. */
 static bool fill_temp(int fd, struct bytes text, const struct stat *was)
 {
     give_owner(fd, was);
     return write_all(fd, text) && fchmod(fd, was->st_mode & 0777) == 0 && fsync(fd) == 0;
 }
 
-/* Until the new file has the old one's mode nobody else may read it: it may hold a password. */
+/* The temporary file is private until it gets the old file's mode, because it may hold a
+ * password. */
 bool config_replace_file(const char *path, struct bytes text)
 {
     char temp[300];
     struct stat was;
     (void)snprintf(temp, sizeof temp, "%s.%d.tmp", path, (int)getpid());
     if (stat(path, &was) != 0) return false;
-    (void)unlink(temp); /* of a process that died */
+    (void)unlink(temp); /* A process that died may have left it. */
     int fd = open(temp, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0600);
     if (fd < 0) return false;
     bool ok = fill_temp(fd, text, &was) && rename(temp, path) == 0;

@@ -1,4 +1,5 @@
-/* Settings of the Rust Moon's storage: its files of settings are read, these say nothing here. */
+/* node/config/foreign.c: settings of the original Moon, written in Rust. They are accepted with
+ * a warning so that its files and command lines work, but have no effect. */
 #include "node/config/rows.h"
 
 #define FOREIGN TOLD("it describes the storage of another server")

@@ -1,4 +1,4 @@
-/* Settings of graphs. */
+/* node/config/graph.c: the settings of graphs. */
 #include "engines/graph/graph.h"
 #include "node/config/rows.h"
 

@@ -1,4 +1,4 @@
-/* Settings of HyperLogLogs. */
+/* node/config/hll.c: the settings of HyperLogLogs. */
 #include "node/config/rows.h"
 #include "node/node.h"
 

@@ -1,4 +1,5 @@
-/* moon --list-settings, from which the manual is made. A line each, with tabs: subject, name, mode, default, values, alias. */
+/* node/config/list.c: `moon --list-settings`, from which the manual is generated. Each line has
+ * a setting's subject, name, mode, default, values and alias, separated by tabs. */
 #include "node/config/config_priv.h"
 
 #include <stdio.h>

@@ -1,11 +1,12 @@
-/* Settings of what the node writes about itself. */
+/* node/config/log.c: the settings of the server log. */
 #include "node/config/rows.h"
 
 NAMES(level_names, {"debug", LOG_DEBUG}, {"verbose", LOG_VERBOSE}, {"notice", LOG_NOTICE},
       {"warning", LOG_WARNING}, {"nothing", LOG_NOTHING});
+/* Valkey calls the text format "legacy". */
 NAMES(format_names, {"text", LOG_TEXT}, {"legacy", LOG_TEXT}, {"logfmt", LOG_LOGFMT},
-      {"json", LOG_JSON}); /* legacy: as Valkey says */
-/* Without effect here: only the names count. */
+      {"json", LOG_JSON});
+/* These settings have no effect, so only their names matter. */
 NAMES(stamp_names, {"legacy", 0}, {"iso8601", 0}, {"milliseconds", 0});
 NAMES(facility_names, {"user", 0}, {"local0", 0}, {"local1", 0}, {"local2", 0}, {"local3", 0},
       {"local4", 0}, {"local5", 0}, {"local6", 0}, {"local7", 0});

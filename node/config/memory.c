@@ -1,13 +1,16 @@
-/* Settings of memory: its limit, what makes room, how it is given back. */
+/* node/config/memory.c: the settings of memory: its limit, eviction, and how freed memory
+ * returns to the system. */
 #include "node/config/rows.h"
 #include "node/node.h"
 #include "shard/base/budget.h"
 #include "shard/exec/compaction.h"
 #include "shard/offload/stats.h"
 
-static uint64_t maxmemory; /* 0: none */
-static uint64_t work_max;  /* 0: it follows from the limits of memory */
-static bool bg_thread;     /* freed pages go back by threads of the allocator (shard/base/mem.h) */
+static uint64_t maxmemory; /* 0 means no limit. */
+/* The budget for work in progress. 0 derives it from the memory limits. */
+static uint64_t work_max;
+/* Background threads of the allocator return freed pages (shard/base/mem.h). */
+static bool bg_thread;
 
 static const struct policy {
     enum evict_order order;
@@ -20,19 +23,20 @@ static const struct policy {
     {EVICT_LEAST_USED, false, DB_STAMP_LFU}, {EVICT_RANDOM, false, DB_STAMP_NONE},
     {EVICT_LEAST_USED, false, DB_STAMP_LRM}, {EVICT_NOTHING, false, DB_STAMP_NONE},
 };
-/* Places in it; those of Redis 8. */
+/* The names are those of Redis 8. Each value is an index into `policies`. */
 NAMES(policy_names, {"volatile-lru", 0}, {"volatile-lfu", 1}, {"volatile-random", 2},
       {"volatile-ttl", 3}, {"volatile-lrm", 4}, {"allkeys-lru", 5}, {"allkeys-lfu", 6},
       {"allkeys-random", 7}, {"allkeys-lrm", 8}, {"noeviction", 9});
 static uint32_t policy, samples, tenacity;
 
-/* A slice of a pass: 1 ms by default, 10 at most, as many shards as there are at the same time. */
+/* The tenacity sets how long a shard may evict in one event-loop iteration: 1 ms by default, and
+ * 10 ms at most. */
 static void apply_eviction(void)
 {
     const struct policy *p = &policies[policy];
     node.shared.evict = (struct evict_policy){
         .order = p->order, .expiring = p->expiring, .samples = samples, .slice_us = tenacity * 100};
-    /* Offloading needs a clock under every policy. */
+    /* Disk offload needs access times under every policy. */
     db_stamps.mode = p->stamp == DB_STAMP_NONE && tier_settings.enabled ? DB_STAMP_LRU : p->stamp;
 }
 

@@ -1,5 +1,7 @@
-/* What all sources gave, judged together. A value that a stronger source overrides is not in force, so it can be no
- * reason to refuse the start; and who has to mend a file wants to hear of all its faults at once. */
+/* node/config/merge.c: collects the lines of all sources, then validates and applies them
+ * together, on the main thread at the start. An overridden value is never validated, so it
+ * cannot stop the start. All faults are reported at once, so that a file can be mended in one
+ * go. */
 #include <stdarg.h>
 #include <stdio.h>
 
@@ -7,7 +9,7 @@
 #include "shard/base/log.h"
 #include "shard/base/text_file.h"
 
-/* ---- what is told */
+/* ---- warnings and errors */
 
 static struct buf warnings;
 
@@ -51,16 +53,16 @@ void config__add_reason(struct buf *why, const char *where, const char *fmt, ...
              text);
 }
 
-/* ---- what was given */
+/* ---- the collected lines */
 
 struct given {
-    const struct directive *d; /* NULL: text says what is wrong */
-    struct buf text;           /* its words, one space between */
-    struct buf said;           /* name and words, as messages show them */
+    const struct directive *d; /* NULL if this entry is an error, which `text` then describes. */
+    struct buf text;           /* The value's words, joined by single spaces. */
+    struct buf said;           /* The name and the value as messages show them. */
     int words;
     char *where;
     enum config_source source;
-    bool over; /* another one stands in its place */
+    bool over; /* Another line overrides this one. */
 };
 static struct given *all;
 static uint32_t count, room;
@@ -104,15 +106,17 @@ void config__take_fault(const char *where, const char *fmt, ...)
     buf_add(&g->text, text, (size_t)n < sizeof text ? (size_t)n : sizeof text - 1);
 }
 
-/* Lines of `save` add up, as in Redis also those of file and command line; "" ends what came before. Limits of
- * output name their class: the later line of a class wins by itself. */
+/* Tells whether a line overrides weaker lines of its directive. Lines of `save` add up, as in
+ * Redis even across the file and the command line, until an empty value clears them. Each line
+ * of client-output-buffer-limit names its class, so all are applied in order. */
 static bool replaces(const struct given *g)
 {
     if (!g->d->repeats) return true;
     return g->d->type == CONFIG_STRING && (g->text.len == 0 || g->source == FROM_ENVIRONMENT);
 }
 
-/* Words of a command line stand in quotes: where they begin and end may be the fault. */
+/* Words from the command line are shown in quotes, because the fault may lie in how the shell
+ * split them. */
 static void add_said(struct given *g, const struct bytes *words)
 {
     buf_addf(&g->said, "%s", g->d->name);
@@ -139,11 +143,11 @@ static void take_value(const struct directive *d, const struct bytes *words, int
     }
 }
 
-/* ---- words that are no directives here */
+/* ---- names that are not directives of Moon */
 
 static const struct {
     const char *name;
-    bool refused; /* else told once */
+    bool refused; /* If false, the line only causes a warning. */
     const char *why;
 } other_words[] = {
     {"sentinel", true,
@@ -153,7 +157,8 @@ static const struct {
      "modules written for other servers cannot be loaded, their commands are unknown"},
 };
 
-/* They tune how others work, or what only they have. CONFIG GET does not show them. */
+/* These tune the internals of other servers. They are ignored silently, and CONFIG GET does not
+ * show them. */
 static const char *const ignored_words[] = {
     /* Redis 8 */
     "aof-load-corrupt-tail-max-size", "array-slice-size", "array-sparse-kmax", "array-sparse-kmin",
@@ -173,10 +178,11 @@ static const char *const ignored_words[] = {
     "min-string-size-avoid-copy-reply-threaded", "mptcp", "rdb-version-check",
     "rdma-completion-vector", "rdma-rx-size", "repl-mptcp",
     "slot-migration-max-failover-repl-bytes", "tcp-keepalive-probes", "tls-auto-reload-interval",
-    /* of old; redis-server ignores them, too */
+    /* Obsolete settings, which redis-server also ignores */
     "list-max-ziplist-entries", "list-max-ziplist-value", "lua-replicate-commands"};
 
-/* As modules name their settings, those that come with Redis 8 too. */
+/* Tells whether a name looks like a setting of a module, including the modules that come with
+ * Redis 8. */
 static bool is_of_module(struct bytes name)
 {
     static const char *const prefixes[] = {"search-", "ts-", "bf-", "cf-"};
@@ -216,7 +222,7 @@ static bool take_other(const struct bytes *words, int n, const char *where)
     return true;
 }
 
-/* How many characters differ, at least: enough to find a slip of the finger. */
+/* Returns the edit distance between two names. */
 static uint32_t distance(struct bytes a, struct bytes b)
 {
     uint32_t row[64];
@@ -238,7 +244,7 @@ static uint32_t distance(struct bytes a, struct bytes b)
 
 const char *config__nearest(struct bytes name)
 {
-    uint32_t best = 3; /* more is another word */
+    uint32_t best = 3; /* A name that differs by three edits or more is not a typo. */
     const char *meant = NULL;
     for (uint32_t i = 0; i < config__count; i++) {
         uint32_t d = distance(name, bytes_of(config__table[i].name));
@@ -267,7 +273,7 @@ void config__take(const struct bytes *words, int n, enum config_source source, c
         take_unknown(words[0], where);
 }
 
-/* ---- judged */
+/* ---- validating and applying */
 
 static void refuse(const struct given *g, const char *error, struct buf *why)
 {
@@ -288,7 +294,7 @@ static bool takes_words(const struct given *g, struct buf *why)
     return false;
 }
 
-/* The text that config__set() shall get: as CONFIG SET would. */
+/* Appends the value in the spelling that CONFIG SET would pass to config__set(). */
 static void value_of(const struct given *g, struct buf *out)
 {
     bool flag;
@@ -300,7 +306,7 @@ static void value_of(const struct given *g, struct buf *out)
     buf_add_bytes(out, text);
 }
 
-/* The lines before it of a directive whose lines add up. */
+/* Appends the earlier values of a directive whose lines add up. */
 static void add_earlier(const struct given *g, struct buf *out)
 {
     for (const struct given *other = all; other < all + count; other++) {
@@ -319,7 +325,7 @@ static void tell_lookalike(const struct given *g)
                      (const char *)g->said.data, what);
 }
 
-/* Once, however many lines a directive has: the last of them speaks for all. */
+/* Warns that a setting has no effect. Only the last line of a directive does so. */
 static void tell_no_effect(const struct given *g)
 {
     if (g->d->mode != MODE_KEPT || config__is_preset(g->d)) return;
@@ -359,7 +365,7 @@ static void set_presets(void)
     }
 }
 
-/* What a profile sets is the weakest of all that is given. */
+/* Adds the settings of a profile, which every other source overrides. */
 static void take_profile(void)
 {
     static const char *const standalone[][2] = {
@@ -390,7 +396,8 @@ enum config_source config__source_of(const char *name)
     return g != NULL ? g->source : FROM_PRESET;
 }
 
-/* Lines add up, or something was settled otherwise than the line says. */
+/* Tells whether d's value results from the file although no single line states it: either its
+ * lines add up, or the value was adjusted after loading. */
 static bool follows(const struct directive *d)
 {
     const struct given *g = in_force(d->name);

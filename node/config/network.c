@@ -1,4 +1,4 @@
-/* Settings of listeners and connections. */
+/* node/config/network.c: the settings of listeners and connections. */
 #include <grp.h>
 #include <stdio.h>
 #include <sys/resource.h>
@@ -115,7 +115,7 @@ static bool check_live_maxclients(struct bytes text, const char **error_out)
 {
     static char error_text[128];
     uint64_t want;
-    if (!num_parse_u64(text, &want)) return true; /* the type says so */
+    if (!num_parse_u64(text, &want)) return true; /* The check of the type reports this error. */
     uint32_t fits = config_fit_clients((uint32_t)want);
     if (fits >= want) return true;
     (void)snprintf(error_text, sizeof error_text,

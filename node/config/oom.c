@@ -1,4 +1,5 @@
-/* Settings of who is ended first when the machine has no memory left: oom_score_adj of the kernel. */
+/* node/config/oom.c: the settings of the kernel's oom_score_adj, which decides which process is
+ * killed first when the machine runs out of memory. */
 #include <stdio.h>
 
 #include "node/config/rows.h"
@@ -7,12 +8,13 @@
 #define SCORE_FILE "/proc/self/oom_score_adj"
 #define SCORE_MAX 1000
 
-/* `relative` is to the score before the first change, which `no` gives back. */
+/* `relative` adds to the score that the process had before the first change, and `no` restores
+ * that score. */
 static enum oom_how { OOM_NO, OOM_RELATIVE, OOM_ABSOLUTE } how;
 NAMES(how_names, {"no", OOM_NO}, {"yes", OOM_RELATIVE}, {"relative", OOM_RELATIVE},
       {"absolute", OOM_ABSOLUTE});
-static int64_t
-    scores[3]; /* of a primary, a replica, a child process: only the first is there yet */
+/* The scores for a primary, a replica and a child process. Only the first is used. */
+static int64_t scores[3];
 static int64_t before;
 static bool changed;
 
@@ -49,7 +51,8 @@ static void apply_score(void)
         log_warning("config", "oom-score-adj: the kernel refuses the score");
 }
 
-/* Tried and taken back: only who is privileged may lower it. */
+/* Tests whether the kernel accepts a score by setting it and restoring the old one. Lowering it
+ * needs privileges. */
 static bool may_have(enum oom_how with, int64_t score, const char **error_out)
 {
     int64_t now;
@@ -63,7 +66,7 @@ static bool check_live_how(struct bytes text, const char **error_out)
 {
     for (const struct config_name *n = how_names; n->name != NULL; n++)
         if (bytes_is(text, n->name)) return may_have(n->value, scores[0], error_out);
-    return true; /* the type says so */
+    return true; /* The check of the type reports this error. */
 }
 
 static bool read_scores(struct bytes text, int64_t out[3], const char **error_out)

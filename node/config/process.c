@@ -1,4 +1,5 @@
-/* Settings of the process: how it starts and stops, what it may be asked. */
+/* node/config/process.c: the settings of the process: how it starts and stops, and which risky
+ * commands it allows. */
 #include <stdlib.h>
 #include <unistd.h>
 
@@ -7,11 +8,11 @@
 #include "shard/base/cpu.h"
 
 NAMES(permit_names, {"no", DEBUG_NO}, {"local", DEBUG_LOCAL}, {"yes", DEBUG_YES});
-/* Who waits for the process: it stays where it is then. */
+/* The service manager that watches the process. Under one, the process stays in the foreground. */
 static enum { ALONE, BY_UPSTART, BY_SYSTEMD, BY_EITHER } supervised;
 NAMES(supervised_names, {"upstart", BY_UPSTART}, {"systemd", BY_SYSTEMD}, {"auto", BY_EITHER},
       {"no", ALONE});
-/* Without effect here: only the names count. */
+/* merge.c applies the profile by its name, so the values do not matter. */
 NAMES(profile_names, {"none", 0}, {"standalone", 0});
 
 static bool is_supervised(void)
@@ -20,7 +21,8 @@ static bool is_supervised(void)
     return upstart || (supervised & BY_SYSTEMD && getenv("NOTIFY_SOCKET") != NULL);
 }
 
-/* As redis-server: not under a supervisor. Nor as process 1: its end would be that of its container. */
+/* Like redis-server, Moon does not daemonize under a supervisor. It does not as process 1
+ * either, because the parent's exit would end the container. */
 void config__settle_background(void)
 {
     if (!config.daemonize || is_supervised()) return;
@@ -30,7 +32,8 @@ void config__settle_background(void)
         background_begin();
 }
 
-/* {title} and the like: only known names, and no brace alone. */
+/* Checks a title template. Each opening brace must be closed, and must enclose a known name such
+ * as {title}. */
 static bool check_title(struct bytes text, const char **error_out)
 {
     static const char *const names[] = {"title",    "listen-addr", "server-mode", "port",
@@ -51,10 +54,11 @@ static bool check_title(struct bytes text, const char **error_out)
     return true;
 }
 
-/* ---- shutdown-on-sigint, -sigterm: words in any order. Without effect: a stop always writes the log to its end. */
+/* ---- shutdown-on-sigint and shutdown-on-sigterm take words in any order. They have no effect,
+ * because a stop always flushes the WAL. */
 
 static const char *const shutdown_words[] = {"save", "nosave", "now", "force"};
-static uint32_t on_sigint, on_sigterm; /* a bit for each word; 0: default */
+static uint32_t on_sigint, on_sigterm; /* One bit for each of shutdown_words. 0 means "default". */
 
 static bool parse_shutdown(struct bytes text, bool apply, uint32_t *to, const char **error_out)
 {

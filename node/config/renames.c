@@ -1,4 +1,6 @@
-/* rename-command: stock files of charts and images take commands away by it. Lines are kept until all are known. */
+/* node/config/renames.c: the directive rename-command, which the stock files of charts and
+ * images use to disable commands. The main thread collects its lines and applies them once all
+ * settings are known. */
 #include <stdio.h>
 
 #include "node/commands.h"
@@ -25,7 +27,8 @@ void config__take_rename(const struct bytes *words, int n, const char *where)
     (void)snprintf(r->where, sizeof r->where, "%s", where);
 }
 
-/* Commands of Redis that are not there yet: files take them away all the same. Who brings one may leave it here. */
+/* Tells whether a name is a command of Redis. Files may disable such a command even if Moon
+ * lacks it. */
 static bool is_to_come(struct bytes name)
 {
     static const char names[] =

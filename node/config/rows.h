@@ -1,77 +1,89 @@
-/* node/config/rows.h: how the tables of directives are written: one row a line, in the file of its subject, whose
- * first words are name, value in a struct of options, preset, bounds. */
+/* node/config/rows.h: the types and macros for tables of directives. A subject is a group of
+ * settings with a file of its own. Each row there describes one directive: its name, the field
+ * that holds its value, its default (`preset`) and its bounds. The tables are constant, so any
+ * thread may read them. */
 #ifndef MOON_NODE_CONFIG_ROWS_H
 #define MOON_NODE_CONFIG_ROWS_H
 
 #include "node/config/config.h"
 
 enum config_type {
-    CONFIG_BOOL,   /* bool */
-    CONFIG_U32,    /* uint32_t */
-    CONFIG_I64,    /* int64_t */
-    CONFIG_SIZE,   /* uint64_t, "100mb" */
-    CONFIG_ENUM,   /* uint32_t-sized enum, names below */
-    CONFIG_OCTAL,  /* uint32_t */
-    CONFIG_STRING, /* char[cap] */
-    CONFIG_LIST,   /* text of its own form, by parse and print */
+    CONFIG_BOOL,   /* The target is a bool. */
+    CONFIG_U32,    /* The target is a uint32_t. */
+    CONFIG_I64,    /* The target is an int64_t. */
+    CONFIG_SIZE,   /* The target is a uint64_t. The text may have a unit, as "100mb". */
+    CONFIG_ENUM,   /* The target is an enum as large as a uint32_t; see `names`. */
+    CONFIG_OCTAL,  /* The target is a uint32_t. */
+    CONFIG_STRING, /* The target is a char[cap]. */
+    CONFIG_LIST,   /* The directive's `parse` and `print` define the form. */
 };
 enum config_mode {
-    MODE_SILENT,  /* as MODE_KEPT, for settings whose absence nobody would miss (no warning) */
-    MODE_LIVE,    /* CONFIG SET takes effect */
-    MODE_START,   /* read at start only: CONFIG SET refuses to change it */
-    MODE_KEPT,    /* known, kept and shown, without effect here: one warning if given */
-    MODE_REFUSED, /* asking for other than the default is an error that says why */
+    /* Like MODE_KEPT but without a warning, for settings whose effect nobody would miss. */
+    MODE_SILENT,
+    MODE_LIVE,    /* CONFIG SET takes effect. */
+    MODE_START,   /* It is read at the start only, and CONFIG SET refuses to change it. */
+    MODE_KEPT,    /* It is stored and shown but has no effect. Giving it causes one warning. */
+    MODE_REFUSED, /* Any value but the default is refused with a reason. */
 };
 struct config_name {
-    const char *name; /* NULL ends the list */
+    const char *name; /* NULL ends the list. */
     uint32_t value;
 };
 struct directive {
-    const char *name, *alias; /* alias NULL: none */
+    const char *name, *alias; /* The alias may be NULL. */
     enum config_type type;
     enum config_mode mode;
-    const char *preset; /* built-in value, as text */
-    void *target;       /* NULL: text is kept in config__text() */
-    size_t cap;         /* CONFIG_STRING: of target */
-    int64_t min, max;   /* numbers */
-    int64_t least,
-        most; /* numbers outside are taken as these, as Redis does for some; both 0: they are not */
-    const struct config_name *names; /* CONFIG_ENUM, in the order of the error text */
-    const char
-        *why; /* MODE_REFUSED: the reason; MODE_KEPT: what stands in its place (may be NULL) */
-    /* CONFIG_LIST. parse with apply false only checks. error_out: static text. */
+    const char *preset; /* The default, as text. */
+    void *target;       /* If this is NULL, config.c stores the value as text. */
+    size_t cap;         /* The size of a CONFIG_STRING's target. */
+    int64_t min, max;   /* Numbers outside this range are refused. */
+    /* Numbers are clamped to this range, as Redis does for some settings, unless both ends are
+     * 0. */
+    int64_t least, most;
+    /* The values of a CONFIG_ENUM, in the order in which errors list them. */
+    const struct config_name *names;
+    /* The reason for MODE_REFUSED. For MODE_KEPT it tells what to use instead, and may be NULL. */
+    const char *why;
+    /* These two serve a CONFIG_LIST. Without `apply`, parse only validates. *error_out is a
+     * static text. */
     bool (*parse)(struct bytes text, bool apply, const char **error_out);
     void (*print)(struct buf *out);
-    /* What the type does not see; may be NULL. check_live: asked by CONFIG SET only. */
+    /* Optional checks beyond those of the type. Only CONFIG SET calls check_live. */
     bool (*check)(struct bytes text, const char **error_out);
     bool (*check_live)(struct bytes text, const char **error_out);
-    void (*applied)(void); /* after a change, at start too */
-    bool immutable;        /* CONFIG SET refuses even the value it has, as Redis does */
-    bool
-        before_cluster; /* MODE_START: CONFIG SET takes it while cluster mode is off, for CLUSTER ENABLE */
-    bool guarded;   /* CONFIG SET asks enable-protected-configs */
-    bool percent;   /* CONFIG_SIZE: or a share of maxmemory, "50%"; the target is its negative */
-    bool wide;      /* CONFIG_U32, CONFIG_SIZE: the target is a uint32_t, larger values count as
-                            * its greatest and are shown as they were given */
-    bool shared;    /* in a cluster CONFIG SET sets it on all nodes (node/catalog) */
-    bool sensitive; /* hidden from logs */
-    bool hidden;    /* shown by CONFIG GET only if asked for by its name */
-    bool listens;   /* a change closes and opens the listeners */
-    bool denied_loading; /* CONFIG SET answers LOADING while the data is loaded */
-    bool repeats;        /* several lines in a file add up */
-    bool several;        /* takes several words: as CONFIG_LIST and what repeats */
-    bool or_none;        /* no value at all is one, too */
-    const char *off;     /* a text that means the preset, too */
+    void (*applied)(void); /* Called after each change, and once at the start. */
+    bool immutable;        /* CONFIG SET refuses even the current value, as Redis does. */
+    /* CONFIG SET accepts this MODE_START setting while cluster mode is off, to prepare CLUSTER
+     * ENABLE. */
+    bool before_cluster;
+    bool guarded; /* CONFIG SET needs enable-protected-configs. */
+    /* A CONFIG_SIZE may also be a share of maxmemory, as "50%". The target then holds the
+     * negated percentage. */
+    bool percent;
+    /* The target is a uint32_t, although larger numbers are accepted. They count as UINT32_MAX
+     * and are shown as they were given. */
+    bool wide;
+    bool shared;         /* In a cluster, CONFIG SET sets it on all nodes (node/catalog). */
+    bool sensitive;      /* The value is hidden from logs and messages. */
+    bool hidden;         /* CONFIG GET shows it only when asked for its exact name. */
+    bool listens;        /* A change reopens the listeners. */
+    bool denied_loading; /* CONFIG SET answers LOADING while the data is being loaded. */
+    bool repeats;        /* Several lines add up instead of replacing each other. */
+    bool several;        /* It takes several words, as CONFIG_LIST and `repeats` also do. */
+    bool or_none;        /* It may be given without a value. For a CONFIG_BOOL that means yes. */
+    const char *off;     /* Another spelling of the default. */
 };
-/* The rows of one file, named in subjects.def. */
+/* The directives of one file. subjects.def lists all subjects. */
 struct config_subject {
     const struct directive *rows;
     uint32_t count;
-    /* The rest is optional. settle() runs when all settings are known, and adds a line to *why for each fault. */
+    /* The fields from here on are optional. settle() runs once all settings are known, and adds
+     * a line to *why for each fault. */
     void (*settle)(struct buf *why);
     /* Runs after CONFIG SET has changed a directive of any subject. */
     void (*changed)(const struct directive *d);
-    /* The subject takes the lines of a file that begin with this word, and writes them for CONFIG REWRITE. */
+    /* The subject handles the lines of a file that begin with this word, and writes them for
+     * CONFIG REWRITE. */
     const char *line_word;
     void (*take_line)(const struct bytes *words, int n, const char *where);
     void (*write_lines)(struct buf *out);
@@ -80,24 +92,26 @@ struct config_subject {
 #include "node/config/subjects.def"
 #undef X
 
-/* ---- for the functions that rows name */
+/* ---- helpers for the hooks of directives */
 
-/* Splits text into words at spaces, for values of several words; -1: more than words_max. */
+/* Splits a value into words at spaces. Returns -1 if there are more than words_max. */
 int config__words(struct bytes text, struct bytes *words, int words_max);
-/* Lists of addresses: bind, cluster-bus-bind. */
+/* Parse and print a list of addresses, as for bind and cluster-bus-bind. */
 bool config__parse_addresses(struct bytes text, bool apply, char (*at)[64], uint32_t *count,
                              const char **error_out);
 void config__print_addresses(struct buf *out, const char (*at)[64], uint32_t count);
 enum config_source { FROM_PRESET, FROM_PROFILE, FROM_FILE, FROM_ENVIRONMENT, FROM_ARGUMENTS };
-/* Whose value is in force. Until the start. */
+/* Returns the source that a setting's value came from. It is valid only while settings are being
+ * loaded. */
 enum config_source config__source_of(const char *name);
 void config__warn(const char *fmt, ...) PRINTF_LIKE(1, 2);
-/* After a reason in *why there may be another one, on a line of its own. */
+/* Appends a reason to *why, on a new line if it already holds one. */
 void config__add_reason(struct buf *why, const char *where, const char *fmt, ...) PRINTF_LIKE(3, 4);
 
-/* ---- rows */
+/* ---- macros for rows */
 
-/* Ends the file of a subject: joins its `rows`. Further arguments set the optional fields of struct config_subject. */
+/* Defines a subject from the file's array `rows`. Further arguments set the optional fields of
+ * struct config_subject. */
 #define CONFIG_SUBJECT(subject, ...)                                                               \
     const struct config_subject config__##subject = {                                              \
         .rows = rows, .count = COUNT_OF(rows), __VA_ARGS__}
@@ -129,7 +143,8 @@ void config__add_reason(struct buf *why, const char *where, const char *fmt, ...
         .name = n, .type = CONFIG_ENUM, .preset = preset_, .target = &field, .names = names_,      \
         __VA_ARGS__                                                                                \
     }
-/* Known, kept, shown, without effect. FLAG yes or no; NUMBER, BYTES with bounds; CHOICE; WORDS: a text. */
+/* These rows have no target, and by default no effect. FLAG is yes or no, NUMBER and BYTES have
+ * bounds, CHOICE has names, and WORDS is a text. */
 #define FLAG(n, preset_, ...)                                                                      \
     {                                                                                              \
         .name = n, .type = CONFIG_BOOL, .preset = preset_, __VA_ARGS__                             \
@@ -152,13 +167,13 @@ void config__add_reason(struct buf *why, const char *where, const char *fmt, ...
     {                                                                                              \
         .name = n, .type = CONFIG_STRING, .preset = preset_, __VA_ARGS__                           \
     }
-/* What a row of these may add. */
+/* Options that a row may add. */
 #define LIVE .mode = MODE_LIVE
 #define START .mode = MODE_START
 #define FIXED .immutable = true
 #define ALSO(alias_) .alias = alias_
 #define NONE .alias = NULL
-#define TOLD(why_) .mode = MODE_KEPT, .why = why_ /* one warning */
+#define TOLD(why_) .mode = MODE_KEPT, .why = why_ /* No effect, and one warning. */
 #define REFUSED(why_) .mode = MODE_REFUSED, .why = why_
 
 #endif

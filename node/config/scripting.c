@@ -1,8 +1,8 @@
-/* Settings of scripts and functions. */
+/* node/config/scripting.c: the settings of scripts and functions. */
 #include "node/config/rows.h"
 #include "node/node.h"
 
-static int64_t busy_ms; /* 0: none */
+static int64_t busy_ms; /* 0 means no limit. */
 
 static void apply_script_limit(void)
 {

@@ -1,4 +1,4 @@
-/* Settings of searches, named as in Redis 8. */
+/* node/config/search.c: the settings of searches, named as in Redis 8. */
 #include "engines/search/settings.h"
 #include "node/config/rows.h"
 

@@ -1,4 +1,5 @@
-/* Settings of the threads: how many there are, how they wait, what they do for each other. */
+/* node/config/shards.c: the settings of the shard threads: how many there are, how they wait for
+ * I/O, and how they share work. */
 #include "node/config/rows.h"
 
 NAMES(io_names, {"auto", IO_AUTO}, {"uring", IO_URING}, {"epoll", IO_EPOLL});

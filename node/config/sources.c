@@ -1,4 +1,6 @@
-/* Where settings come from: files with what they include, standard input, environment, command line. */
+/* node/config/sources.c: reads settings from files and their includes, standard input, the
+ * environment and the command line, and hands the lines to merge.c. It runs on the main thread
+ * at the start. */
 #include <ctype.h>
 #include <errno.h>
 #include <glob.h>
@@ -23,7 +25,7 @@ bool config__read_file(const char *path, struct buf *out)
                                   : text_file_read(path, FILE_BYTES_MAX, out);
 }
 
-/* Where a line stands that includes, and how deep. */
+/* The location of a line, and how deeply its file is included. */
 struct place {
     const char *where;
     enum config_source source;
@@ -45,7 +47,7 @@ static void take_file(const char *path, const struct place *from)
     buf_free(&text);
 }
 
-/* Without a match a pattern is an empty folder, a plain name a mistake. */
+/* A pattern may match nothing, but a plain name must exist. */
 static void include(struct bytes pattern, const struct place *from)
 {
     char path[4096];
@@ -111,8 +113,9 @@ void config__take_text(struct bytes text, const char *path)
 
 /* ---- environment */
 
-/* Docker and Kubernetes put <SERVICE>_PORT=tcp://address:port into every container beside a service: one that is
- * called "moon" or "moon-tls" sets nothing here. */
+/* Docker and Kubernetes set <SERVICE>_PORT=tcp://address:port in every container that can reach
+ * a service. For a service named "moon" or "moon-tls" that looks like a setting, and must be
+ * ignored. */
 static bool is_service_link(const struct directive *d, const char *value)
 {
     size_t len = strlen(d->name);
@@ -121,7 +124,8 @@ static bool is_service_link(const struct directive *d, const char *value)
     return scheme_end != NULL && scheme_end - value <= 4;
 }
 
-/* name: as the variable has it, after MOON_. Not all of these are settings; one that is nearly a setting is told. */
+/* `name` is the part of the variable's name after MOON_. Not all such variables are settings, so
+ * only a near miss causes a warning. */
 static void take_variable(const char *where, const char *name, const char *value)
 {
     char folded[64];
@@ -147,7 +151,7 @@ static void take_environment(void)
         char where[80] = "";
         const char *value = strchr(*at, '=');
         if (strncmp(*at, "MOON_", 5) != 0 || value == NULL) continue;
-        if ((size_t)(value - *at) >= sizeof where) continue; /* no setting has such a long name */
+        if ((size_t)(value - *at) >= sizeof where) continue; /* No setting has such a long name. */
         memcpy(where, *at, (size_t)(value - *at));
         take_variable(where, where + 5, value + 1);
     }
@@ -181,7 +185,8 @@ static void print_help(void)
     }
 }
 
-/* The absolute path, empty if there is none or it is too long. */
+/* Stores the absolute form of a path, or an empty text if the file does not exist or the path is
+ * too long. */
 static void store_path(const char *path, char *to, size_t cap)
 {
     char *absolute = realpath(path, NULL);
@@ -190,10 +195,11 @@ static void store_path(const char *path, char *to, size_t cap)
     free(absolute); /* lint: allow banned-calls, realpath took it from libc */
 }
 
-/* The command line while it is read: one option after the other, as words of a line. */
+/* The state of reading the command line. Each option is gathered like the words of a line in a
+ * file. */
 struct arguments {
     struct bytes *words;
-    int count; /* 0: no option has begun */
+    int count; /* 0 until an option has begun. */
     bool check_only;
 };
 
@@ -207,7 +213,8 @@ static void take_main_file(struct bytes name)
     if (strcmp(path, "-") != 0) store_path(path, node.config_file, sizeof node.config_file);
 }
 
-/* Options that are no directives. */
+/* Handles the options that are not directives. Returns false if the option must still be taken
+ * as one. */
 static bool take_own(struct arguments *a, const char *name)
 {
     struct bytes value = a->count > 1 ? a->words[1] : BYTES_LIT("");
@@ -224,7 +231,8 @@ static bool take_own(struct arguments *a, const char *name)
     if (strcmp(name, "copy-log") == 0 && a->count == COUNT_OF(config.copy_log) + 1) {
         config.check_log = true;
         for (int i = 1; i < a->count; i++)
-            config.copy_log[i - 1] = (const char *)a->words[i].data; /* of the command line */
+            /* The words point into argv, so they are terminated and stay valid. */
+            config.copy_log[i - 1] = (const char *)a->words[i].data;
         return true;
     }
     if (strcmp(name, "decrypt-dump") == 0 && a->count == COUNT_OF(config.decrypt_dump) + 1) {
@@ -249,7 +257,8 @@ static void end_option(struct arguments *a)
     a->count = 0;
 }
 
-/* An option that has no value yet: the next argument is one even if it begins with dashes, as a drawn password may. */
+/* Tells whether the current option still needs a value. The next argument is then that value
+ * even if it begins with dashes, as a random password may. */
 static bool wants_value(const struct arguments *a)
 {
     if (a->count != 1) return false;
@@ -259,13 +268,15 @@ static bool wants_value(const struct arguments *a)
 
 static void take_argument(struct arguments *a, const char *arg, char *scratch, int words_max)
 {
-    bool option = arg[0] == '-' && arg[1] == '-'; /* "--" is one without a name: nothing */
+    /* A bare "--" is an option without a name, and is ignored. */
+    bool option = arg[0] == '-' && arg[1] == '-';
     if (a->count > 0 && (!option || wants_value(a))) {
         a->words[a->count++] = bytes_of(arg);
         return;
     }
     end_option(a);
-    /* "--save 20 1" may be one argument: a list of a container has it so. */
+    /* An option and its values may be one argument, as "--save 20 1" in the argument list of a
+     * container. */
     if (option) a->count = config__split(bytes_of(arg + 2), scratch, a->words, words_max);
     if (!option) a->words[a->count++] = bytes_of(arg);
     if (a->count >= 0) return;
@@ -273,7 +284,8 @@ static void take_argument(struct arguments *a, const char *arg, char *scratch, i
     a->count = 0;
 }
 
-/* First or last, where no option waits for it. */
+/* A "-" means standard input if no option has begun, or if it comes last and the option already
+ * has a value. */
 static bool is_stdin(const struct arguments *a, const char *arg, bool last)
 {
     return strcmp(arg, "-") == 0 && (a->count == 0 || (last && a->count > 1));
@@ -284,7 +296,8 @@ static void take_arguments(int argc, char **argv, struct arguments *a)
     size_t bytes = 0;
     for (int i = 0; i < argc; i++)
         bytes += strlen(argv[i]) + 1;
-    a->words = mem_alloc(MEM_NODE, bytes * sizeof *a->words); /* more than there can be */
+    /* There cannot be more words than bytes. */
+    a->words = mem_alloc(MEM_NODE, bytes * sizeof *a->words);
     char *scratch = mem_alloc(MEM_NODE, bytes);
     int i = 1;
     if (argc > 1 && argv[1][0] != '-') take_main_file(bytes_of(argv[i++]));
@@ -306,7 +319,8 @@ static bool is_secret_option(const char *arg)
     return (d != NULL && d->sensitive) || bytes_is(name, "user");
 }
 
-/* Every user of the machine can read the arguments of a process. The settings have their own copies by now. */
+/* Overwrites secrets in argv, which every user of the machine can read. The settings have their
+ * own copies by now. */
 static void hide_secrets(int argc, char **argv)
 {
     bool hides = false, wants_first = false;
@@ -324,7 +338,7 @@ static void hide_secrets(int argc, char **argv)
     }
 }
 
-/* What is asked instead of a start; exits then. */
+/* Handles the options that print something instead of starting the node, and exits after them. */
 static void answer(const char *option)
 {
     if (strcmp(option, "--help") == 0 || strcmp(option, "-h") == 0) {
@@ -361,7 +375,8 @@ bool config_load(int argc, char **argv, struct buf *why)
         (void)printf("configuration is good\n");
         exit(0);
     }
-    if (!config.check_log) config__settle_background(); /* before there are threads */
+    /* Forking must happen before any thread exists. */
+    if (!config.check_log) config__settle_background();
     config__start();
     config__forget();
     return true;

@@ -1,4 +1,4 @@
-/* Settings of streams. */
+/* node/config/streams.c: the settings of streams. */
 #include "node/config/rows.h"
 #include "shard/types/value.h"
 

@@ -1,4 +1,4 @@
-/* Settings of TLS: of clients (node/secure.h) and of the cluster bus. */
+/* node/config/tls.c: the TLS settings for clients (node/secure.h) and for the cluster bus. */
 #include "node/config/tls.h"
 
 #include "node/config/rows.h"
@@ -34,7 +34,7 @@ static void note_files_changed(void)
     tls_files_changed = true;
 }
 
-/* The bus reads them, too. */
+/* Defines a setting that both the client listener and the cluster bus use. */
 #define FILE_OF_BOTH(n, field, ...)                                                                \
     TEXT(n, tls_opts.field, "", LIVE, .applied = note_files_changed, __VA_ARGS__)
 

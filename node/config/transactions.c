@@ -1,4 +1,4 @@
-/* Settings of TXN. */
+/* node/config/transactions.c: the settings of TXN. */
 #include "engines/txn/draft.h"
 #include "node/config/rows.h"
 

@@ -1,8 +1,8 @@
-/* Where values change their encoding. */
+/* node/config/types.c: the sizes at which values change their encoding. */
 #include "node/config/rows.h"
 #include "shard/types/value.h"
 
-/* Redis counts further than we do. */
+/* Redis accepts larger numbers than the 32-bit fields hold, so these rows are `wide`. */
 #define LIMIT(n, alias_, type_, field, preset_)                                                    \
     {                                                                                              \
         .name = n, .alias = alias_, .type = type_, .mode = MODE_LIVE, .preset = preset_,           \

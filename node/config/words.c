@@ -1,4 +1,5 @@
-/* Splits lines into words, with quotes as redis-server reads them. */
+/* node/config/words.c: splits lines into words, with quotes as redis-server reads them. Any
+ * thread may call these functions. */
 #include "node/config/config_priv.h"
 
 int config__words(struct bytes text, struct bytes *words, int words_max)
@@ -30,7 +31,7 @@ static int hex_digit(uint8_t ch)
     return -1;
 }
 
-/* After a backslash in double quotes; returns the places used. */
+/* Decodes the escape after a backslash in double quotes. Returns how many bytes it has read. */
 static size_t unescape(const uint8_t *at, const uint8_t *end, char *out)
 {
     if (at + 2 < end && *at == 'x' && hex_digit(at[1]) >= 0 && hex_digit(at[2]) >= 0) {
@@ -43,8 +44,8 @@ static size_t unescape(const uint8_t *at, const uint8_t *end, char *out)
     return 1;
 }
 
-/* Reads the word at *at and copies it to *to without its quotes, moving both. False: a quote has no end, or more
- * follows it. */
+/* Copies the word at *at to *to without its quotes, and advances both. Returns false if a quote
+ * is not closed, or if its word goes on after it. */
 static bool split_word(const uint8_t **at, const uint8_t *end, char **to)
 {
     const uint8_t *p = *at;
@@ -66,8 +67,9 @@ static bool split_word(const uint8_t **at, const uint8_t *end, char **to)
     return quote == 0;
 }
 
-/* A '#' begins a comment where redis-server would refuse the line or ignore it: at its start, and after a value.
- * The first value may begin so (a password), and the hashes of a user's passwords do. */
+/* A '#' begins a comment at the start of a line and after a value, where redis-server would
+ * ignore or refuse the line. It does not begin one in the first value, which may be a password,
+ * or in the password hashes of a user. */
 static bool is_comment(const uint8_t *at, const uint8_t *end, const struct bytes *words, int n)
 {
     if (*at != '#' || n == 1) return false;
