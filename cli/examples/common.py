@@ -39,7 +39,7 @@ def load_model() -> tuple[Any, Any]:
     folder = os.environ.get("MOON_MODEL_DIR")
     try:
         vocabulary, weights = (os.path.join(folder, name) if folder else hf_hub_download(MODEL, name) for name in MODEL_FILES)
-        tokenizer = Tokenizer.from_file(vocabulary)
+        tokenizer = Tokenizer.from_file(vocabulary).compile()
     except Exception as error:
         sys.exit(f"Cannot load {MODEL}: {error}\nWithout a network, set MOON_MODEL_DIR to a folder with {' and '.join(MODEL_FILES)}.")
     return tokenizer, onnxruntime.InferenceSession(weights)
