@@ -8,7 +8,7 @@ import sys
 
 from common import MOONS, connect, embed, temporary_index
 
-QUESTIONS = ["Which moon has active volcanoes?", "On which moon are volcanoes erupting?", "Which moon has lakes?"]
+QUESTIONS = ["Which moon has active volcanoes?", "On which moon are volcanoes erupting?", "Where are lakes of methane?"]
 
 
 def expensive_answer(question: str) -> str:
