@@ -1,5 +1,5 @@
 image:
-  repository: moon # build deploy/Containerfile, and push it to your registry
+  repository: moon # build the Dockerfile, and push it to your registry
   tag: "" # the chart's appVersion
   pullPolicy: IfNotPresent
   pullSecrets: [] # [{name: …}]
