@@ -65,7 +65,8 @@ struct queued { /* One request of a batch. */
             uint64_t conn_id;
             uint64_t taken;
             uint32_t conn_index, pend, part, round;
-            /* A transaction's part that asks for its key locks. rq.argc is then 0. */
+            /* Set if the message asks for the key locks of a transaction's part on this shard.
+             * rq.argc is then 0. */
             struct tx_part *part_here;
             /* Hashes and slots of all keys, for an optimistic read (dispatch/gather.c).
              * Otherwise the pointers are NULL. */

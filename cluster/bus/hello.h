@@ -70,8 +70,9 @@ struct bus_self {
     uint64_t incarnation, meta_version;
     char address[RAFT_ADDRESS_BYTES_MAX];
     uint32_t version_min, version_max;
-    struct bus_keys keys; /* A count of 0 is treated as one key that is not set. */
-    bool takes_bulk;      /* Bulk connections (bulk.h) are accepted. */
+    /* The shared secrets. If keys.count is 0, keys.at[0] is still used, as an unset key. */
+    struct bus_keys keys;
+    bool takes_bulk; /* Bulk connections (bulk.h) are accepted. */
 };
 
 enum bus_phase {

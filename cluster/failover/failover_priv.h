@@ -53,7 +53,7 @@ struct peer {
 struct attempt {
     enum {
         ATTEMPT_NONE,
-        ATTEMPT_ORDERED, /* The data plane has been given new orders. */
+        ATTEMPT_ORDERED, /* The workers have been given new orders (orders.h). */
         /* The orders are in force since obeyed_ms, and the replica must get all earlier writes. */
         ATTEMPT_CATCH_UP,
         ATTEMPT_BOUND, /* The entry may be applied at any time until the group leaves `epoch`. */

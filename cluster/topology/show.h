@@ -18,8 +18,8 @@ struct cluster_client {
 struct bytes cluster_host_for(struct cluster_client client, const struct topo_node_info *info);
 uint16_t cluster_port_for(struct cluster_client client, const struct topo_node_info *info);
 
-/* What this node observes of another node. For this node itself, the ping times are 0 and
- * `connected` is true. */
+/* This node's view of another node. For this node itself, the ping times are 0 and `connected`
+ * is true. */
 struct cluster_peer {
     /* Wall-clock times: since when a ping is unanswered (0 if none is), and when the last answer
      * came. */
@@ -54,7 +54,7 @@ struct cluster_control {
     uint32_t groups_sync, groups_async, groups_down, migrations;
     bool definitions_pending;
     uint32_t definitions_aside, definitions_awaited;
-    const char *admission; /* Who may join the cluster; NULL until that is known. */
+    const char *admission; /* The rule for joining the cluster, or NULL until it is known. */
     struct cluster_health health;
 };
 

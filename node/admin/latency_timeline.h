@@ -1,4 +1,5 @@
-/* node/admin/latency_timeline.h: what this node did in each five seconds of the last six hours. */
+/* node/admin/latency_timeline.h: this node's activity and latency in each five-second interval
+ * of the last six hours. Worker 0 records the samples, and any thread may read them. */
 #ifndef MOON_NODE_ADMIN_LATENCY_TIMELINE_H
 #define MOON_NODE_ADMIN_LATENCY_TIMELINE_H
 

@@ -243,7 +243,7 @@ void change__go_on(void)
         struct defs *newest = log__newest();
         bool current = newest == catalog__wanted;
         defs_release(newest);
-        if (!current) { /* part.c must first take the list that includes this entry. */
+        if (!current) { /* Wait until part.c has loaded the definitions that include this change. */
             catalog__wake();
             return;
         }

@@ -63,8 +63,8 @@ static void rebuild_index(struct writer *w, struct bytes name)
     w->out->incomplete = true; /* Its aliases and synonyms are dropped with it. */
 }
 
-/* Rebuilds the index if it has a synonym too many, since no command removes one. This happens
- * when the index was dropped and recreated and this node missed that. */
+/* Rebuilds the index if it has a synonym that the catalog lacks, since no command removes a
+ * synonym. This happens if the index was dropped and recreated, and this node missed that. */
 static void drop_synonyms(struct writer *w, const struct def *have, const struct def *want)
 {
     if (w->out->incomplete || defs_find(w->want, def_key(DEF_INDEX, have->words[0])) == NULL)

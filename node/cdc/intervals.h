@@ -23,7 +23,7 @@ bool intervals_tick_of(const struct buf *changes, struct cdc_tick *out, uint64_t
  * called again at once. *stands_out is true once it has reached that tick, and *lag_bytes_out is
  * the amount of WAL held. */
 bool intervals_hold(const struct cdc_log *log, bool *stands_out, uint64_t *lag_bytes_out);
-/* Closes the scans that were last used before that time. */
+/* Closes the scans that were last used before idle_since_ms. */
 void intervals_close(uint64_t idle_since_ms);
 
 #endif

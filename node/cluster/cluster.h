@@ -45,7 +45,7 @@ extern struct cluster_definitions {
     atomic_bool pending;      /* The node still lacks some of them, and is not ready. */
     _Atomic uint32_t awaited; /* How many members have yet to restart with a new password. */
     _Atomic uint32_t aside;   /* How many definitions were set aside in a merge. */
-    /* What a node needs in order to join: "anybody", "password" or "certificate". */
+    /* The credential that a node needs to join: "anybody" (none), "password" or "certificate". */
     const char *_Atomic admission;
 } cluster_definitions;
 #define CLUSTER_UNFINISHED_UPGRADE                                                                 \

@@ -526,7 +526,6 @@ static void set_epoch(struct call *c, uint64_t epoch, bool initial)
                                                .status = initial ? NULL : bumped});
 }
 
-/* Inside EXEC a nonzero epoch is no error yet, since an earlier CLUSTER RESET may clear it. */
 static void run_set_config_epoch(struct call *c)
 {
     int64_t epoch;
@@ -535,6 +534,7 @@ static void run_set_config_epoch(struct call *c)
         reply_error(c->reply, ERR_NOT_INT);
     else if (epoch < 0)
         reply_errorf(c->reply, "ERR Invalid config epoch specified: %lld", (long long)epoch);
+    /* Inside EXEC a nonzero epoch is no error yet: an earlier CLUSTER RESET may clear it. */
     else if (group_of(c)->epoch != 0 && !call_conn(c)->in_exec)
         reply_error(c->reply, "ERR Node config epoch is already non-zero");
     else if (epoch == 0)

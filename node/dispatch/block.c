@@ -798,8 +798,8 @@ out:
     return NULL;
 }
 
-/* Runs a move or a stream read whose keys are on several shards, holding those, and blocks c if
- * there is nothing. */
+/* Runs a blocking move (such as BLMOVE) or stream read whose keys are on several shards, while
+ * holding those shards. Blocks c if there is no data yet. */
 static void run_held(struct worker *w, struct conn *c, struct request *rq, bool moves)
 {
     assert(c->pends_count == 0);

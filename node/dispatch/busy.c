@@ -164,8 +164,8 @@ static size_t answer_first(struct conn *c, struct bytes text)
     return whole ? rq.wire_bytes : 0;
 }
 
-/* Answers a request that was received before the script began. c's entries in the batch are
- * skipped, and any later requests are parsed again. */
+/* Answers a request that c had already received when the long-running script began. The worker's
+ * current batch then skips c's requests, and the later ones are parsed again. */
 static void hear_input(struct conn *c, struct bytes left)
 {
     size_t taken = c->flags & CONN_READY ? answer_first(c, left) : 0;

@@ -803,7 +803,8 @@ void multishard__start(struct worker *w, struct conn *c, const struct multishard
     open_keys(w, t);
     c->txns++;
     c->txns_global += t->global;
-    /* Lets conn_flush() send a write batch's replies together with earlier ones. */
+    /* Counts a write batch as in flight, so that conn_flush() can send its replies together with
+     * earlier ones. */
     c->due += t->call != NULL;
     if (plan->pend == NULL) {
         t->pend = conn_pend(c, 1, NULL);

@@ -140,7 +140,7 @@ bool split__everywhere(struct worker *w, struct conn *c, struct request *rq)
     struct deal d = {.used = 0};
     if (w->shard.count == 1) return false;
     if (backpressure__must_wait_for_parts(w, c, NULL)) return true;
-    if (c->txns > 0) { /* It shares keys with every transaction in flight. */
+    if (c->txns > 0) { /* A command on all shards conflicts with every transaction in flight. */
         dispatch__stall(w, c, CONN_WAIT_ORDER);
         return true;
     }

@@ -12,7 +12,7 @@ struct migration_client {
     struct conn *conn;
     struct migration_client *next; /* Link in migration_worker.clients, while `listed`. */
     bool listed, held, drains, is_migrate;
-    /* The requests that these states apply to, numbered like conn.commands. */
+    /* Each holds the number (as in conn.commands) of the request that its state applies to. */
     uint64_t asking_for, held_for, missing_for;
     uint64_t held_ms;
     uint32_t drain_pend, turn_pend;

@@ -1,4 +1,5 @@
-/* The settings of disk offload. */
+/* node/offload/settings.c: the settings of disk offload. They are parsed at startup and by
+ * CONFIG SET. */
 #include "node/config/rows.h"
 #include "node/offload/offload.h"
 #include "shard/offload/stats.h"

@@ -1,4 +1,5 @@
-/* The settings of keyspace notifications and client tracking. */
+/* node/pubsub/settings.c: the settings of keyspace notifications and client tracking. They are
+ * parsed at startup and by CONFIG SET. */
 #include "node/config/rows.h"
 #include "node/pubsub/events.h"
 #include "node/pubsub/tracked.h"

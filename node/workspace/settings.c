@@ -1,4 +1,5 @@
-/* The settings of workspaces. */
+/* node/workspace/settings.c: the settings of workspaces. They are parsed at startup and by
+ * CONFIG SET. */
 #include "node/config/rows.h"
 #include "node/workspace/workspace_priv.h"
 

@@ -330,11 +330,11 @@ MUST_CHECK bool exec_try_reserve(struct exec *x, size_t bytes);
 void exec_reply_nomem(struct exec *x);
 
 /* ---- arguments. On bad input, each exec_arg_* function replies an error and returns false. */
-/* Its error is ERR_NOT_INT. */
+/* Parses argument i as an integer. The error is ERR_NOT_INT. */
 MUST_CHECK bool exec_arg_i64(struct exec *x, uint32_t i, int64_t *out);
 MUST_CHECK bool exec_arg_range(struct exec *x, uint32_t i, int64_t min, int64_t max,
                                const char *error, int64_t *out);
-/* Its error is ERR_NOT_FLOAT. */
+/* Parses argument i as a double. The error is ERR_NOT_FLOAT. */
 MUST_CHECK bool exec_arg_double(struct exec *x, uint32_t i, double *out);
 /* Replies "ERR wrong number of arguments for 'get' command", with this command's name. */
 void exec_reply_arity(struct exec *x);

@@ -100,8 +100,8 @@ enum tx_outcome tx_answered(struct tx *t);
 
 /* Handles a SCHED message. Call it in the order of the request ring. */
 void tx_arrive(struct tx_shard *s, struct tx_part *p);
-/* Call it instead of tx_arrive() while this shard accepts no requests from the connection. It
- * cancels the round. */
+/* Refuses a part, which cancels its transaction's scheduling round. Call it instead of
+ * tx_arrive() while this shard accepts no requests from the part's connection. */
 void tx_turn_away(struct tx_shard *s, struct tx_part *p);
 void tx_posted(struct tx_shard *s, struct tx_part *p);
 /* Releases a held barrier, on its coordinator. */

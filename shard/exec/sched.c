@@ -154,7 +154,7 @@ static void heap_remove(struct sched_node **root, struct sched_node *n)
     *root = meld(*root, rest);
 }
 
-/* ---- one queue */
+/* ---- one lock's queue of requests */
 
 static bool goes_with(const struct queue *q, enum sched_mode mode)
 {
@@ -522,7 +522,7 @@ enum sched_verdict sched_serve(struct sched *s, struct sched_entry *e, uint64_t 
     return e->waits == 0 ? SCHED_GRANTED : SCHED_WAITS;
 }
 
-/* ---- leaving */
+/* ---- removing an entry from the lock queues */
 
 static struct sched_node **head_for(struct sched *s, const struct sched_node *n,
                                     struct sched_slot **slot_out)

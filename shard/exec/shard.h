@@ -109,7 +109,8 @@ struct shard_tx {
     uint64_t since_lsn; /* WAL records from this position on carry txid. */
     bool open;
     bool shared; /* Other shards may turn out to have parts of it. */
-    /* It has begun. Unlike `open`, this is also set on a shard without a WAL or taps. */
+    /* The transaction has begun. Unlike `open`, this is also set on a shard without a WAL or
+     * taps. */
     bool admitted;
 };
 

@@ -9,7 +9,7 @@ void shard_tap_add(struct shard *s, struct shard_tap *t)
 {
     struct shard_tap **link = &s->taps.first;
     assert(!s->tx.open || t->precede != NULL);
-    /* A tap with `precede` stays first. */
+    /* A tap that has a `precede` callback stays at the head of the list. */
     if (*link != NULL && (*link)->precede != NULL) link = &(*link)->next;
     t->next = *link;
     *link = t;

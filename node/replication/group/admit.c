@@ -14,7 +14,7 @@
 #define AFTER_WAIT_MS 1000u
 #define NOT_SERVING "CLUSTERDOWN The cluster is down"
 
-struct access { /* What a request accesses. For EXEC, this covers all queued commands. */
+struct access { /* Describes what a request accesses. For EXEC, this covers all queued commands. */
     bool data, writes, any_slot;
     uint16_t slot; /* JOURNAL_SLOT_ALL if the request names no key. */
 };

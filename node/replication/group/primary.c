@@ -74,7 +74,8 @@ static void add_member(const struct group_replica *r, bool may_continue)
     feed->awaited = r->awaited;
 }
 
-/* Removes every replica that is not among the first `kept` replicas in the orders. */
+/* Removes from the group every replica that is not among the first `kept` in flows.orders, the
+ * control thread's latest instructions. */
 static void remove_members(uint32_t kept)
 {
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++) {

@@ -143,7 +143,7 @@ static bool introduce(struct upstream *u)
 {
     char port[NUM_I64_TEXT_MAX];
     (void)snprintf(port, sizeof port, "%u", u->opts.announce_port);
-    /* Valkey chooses its RDB format by this version. */
+    /* Valkey chooses its RDB format by the "version" offered last. */
     return offer(u, "listening-port", port) &&
            (u->opts.announce_ip[0] == 0 || offer(u, "ip-address", u->opts.announce_ip)) &&
            offer(u, "capa", "eof") && offer(u, "capa", "psync2") && offer(u, "capa", "moon") &&
