@@ -2,6 +2,7 @@
 import asyncio
 import concurrent.futures
 import itertools
+import signal
 import threading
 
 import pytest
@@ -98,6 +99,16 @@ def test_pipelines_scripts_and_channels(plain):
 def test_following_can_be_switched_off(node):
     with MoonClient(port=node.port, follow_cluster=False) as client, pytest.raises(redis.exceptions.MovedError):
         client.get("a")
+
+
+@pytest.mark.parametrize("begin, abort", [(["MULTI"], ["DISCARD"]), (["TXN", "BEGIN"], ["TXN", "ABORT"])])
+def test_a_transaction_typed_by_hand_is_not_torn_apart(plain, cluster, begin, abort):
+    plain.get("a")
+    plain.execute_command(*begin)
+    plain.execute_command("SET", "b", 1)
+    pytest.raises(redis.exceptions.MovedError, plain.set, "a", 1)
+    plain.execute_command(*abort)
+    assert [node.call("DBSIZE") for node in cluster.primaries] == [0, 0, 0]
 
 
 def test_a_user_without_cluster_rights_is_redirected(plain, cluster):
@@ -203,6 +214,19 @@ def test_clients_outlive_the_node_that_they_were_given():
             loop.run(awaited.aclose())
         with MoonClient(port=first.port, seeds=[f"127.0.0.1:{second.port}"], **OPTIONS) as late:
             assert late.get("n") == "4"
+
+
+@pytest.mark.full
+def test_a_node_that_hangs_is_left():
+    with start_cluster(1, 2, appendonly="yes", args=["--appendfsync", "no"]) as cluster:
+        first, *_ = in_sync(cluster.nodes)
+        with MoonClient.from_url(url_of(first), **{**OPTIONS, "socket_timeout": 3}) as client:
+            client.cdc.create_slot("audit", "$")
+            client.set("k", 1)
+            with client.cdc.subscribe("@audit", prefix="after") as changes:
+                first.signal(signal.SIGSTOP)
+                assert client.get("k") == "1" and client.txn.run(lambda tx: tx.incr("after")) == 1
+                assert changes.next_batch(120).events[0].key == "after"
 
 
 def test_a_write_whose_reply_is_lost_is_not_sent_again(plain, cluster):

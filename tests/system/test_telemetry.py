@@ -5,7 +5,6 @@ import json
 import pathlib
 import re
 import ssl
-import subprocess
 import threading
 import time
 
@@ -38,8 +37,8 @@ def test_json_lines_carry_fields():
 
 
 def test_no_call_names_a_field_twice_or_like_a_fixed_one():
-    files = subprocess.check_output(["git", "grep", "-lE", r"log_(verbose|notice|warning)\(", "--", "*.c"], cwd=ROOT, text=True).split()
-    calls = [call for file in files for call in re.findall(r"\blog_(?:verbose|notice|warning)\(.*?\);\n", pathlib.Path(ROOT, file).read_text(), re.S)]
+    files = [file for folder in ("cluster", "engines", "node", "raftlog", "shard") for file in pathlib.Path(ROOT, folder).rglob("*.c")]
+    calls = [call for file in files for call in re.findall(r"\blog_(?:verbose|notice|warning)\(.*?\);\n", file.read_text(), re.S)]
     assert len(calls) > 100
     for call in calls:
         names = ["ts", "level", "pid", "role", "thread", "room", "event", "msg", *re.findall(r'[sudf"]\{([a-z_]+)\}', call)]

@@ -35,6 +35,7 @@ _CONNECT_SECONDS = 2.0
 _AVOID_SECONDS_MAX = 300.0
 _SCRIPTS = {"eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro"}
 _WHOLE_CLUSTER = {"scan", "keys", "dbsize", "randomkey", "flushdb", "flushall", "graph.list"}
+_STATEFUL = {"auth", "multi", "watch", "readonly", "txn.begin", "txn begin", "ws auth"}
 # Running these twice does no harm, although they are not marked read-only.
 _REPEATABLE = {"ping", "info", "cdc.read", "cdc.slot|advance", "cdc.slot|list", "mq|pop", "mq|extend", "temporal.snapshot_at"}
 
@@ -103,6 +104,12 @@ def pool_like(pool: Any, greeting: Talk | None = None, **changes: Any) -> Any:
 
 def _text(word: Any) -> str:
     return word.decode(errors="replace") if isinstance(word, bytes) else str(word)
+
+
+def sets_connection_state(args: Sequence[Any]) -> bool:
+    """Tells whether later commands depend on running on the same connection as this one."""
+    name = _text(args[0]).lower()
+    return (f"{name} {_text(args[1]).lower()}" if name in ("txn", "ws") and len(args) > 1 else name) in _STATEFUL
 
 
 def parse_address(address: str) -> Address:

@@ -8,7 +8,7 @@ import redis
 import redis.asyncio
 from redis.exceptions import MovedError
 
-from ._cluster import Flow, RoutedPool, Router, ask, parse_address, pool_like, run_async, run_blocking
+from ._cluster import Flow, RoutedPool, Router, ask, parse_address, pool_like, run_async, run_blocking, sets_connection_state
 from ._namespaces import Namespaces
 from ._operation import Async, Blocking
 from .txn import AsyncTxnCommands, TxnCommands
@@ -31,6 +31,9 @@ def _router_for(pool: Any, follow_cluster: bool = True, seeds: Sequence[str] = (
 
 
 def _execute(client: Any, plain: Callable[..., Any], args: tuple[Any, ...], options: dict[str, Any]) -> Flow[Any]:
+    if client._router.clustered is not False and sets_connection_state(args):
+        # The program counts on the pool handing out this connection again, which routing would break without a sign.
+        client._router = _router_for(client.connection_pool, follow_cluster=False)
     router: Router = client._router
     if not (yield from router.detect()):
         try:

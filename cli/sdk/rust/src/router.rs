@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{AsyncConnectionConfig, Cmd, ConnectionAddr, ConnectionInfo, ErrorKind, Pipeline, Value, cmd};
 
-use crate::topology::{Address, SlotMap, Spec, WHOLE_CLUSTER, key_slot, redirect, words};
+use crate::topology::{Address, SlotMap, Spec, WHOLE_CLUSTER, key_slot, redirect, sets_connection_state, words};
 use crate::{Error, Result};
 
 const IDLE_MAX: usize = 16;
@@ -20,6 +20,8 @@ const AVOID_MAX: Duration = Duration::from_secs(300);
 /// The `redis` crate does not tell whether a command was written before its connection closed. So a shared connection that has
 /// been quiet for this long is pinged before it carries a write.
 const QUIET: Duration = Duration::from_millis(50);
+const ONE_CONNECTION: &str = "this command would hold on one of a cluster's connections only: \
+    use pipe().atomic(), txn(), in_workspace(), a password in the URL, or follow_cluster: false";
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -320,6 +322,9 @@ impl Router {
 
     /// `block` is how long the command may wait on the server, with zero for ever. It then gets a connection of its own.
     pub(crate) async fn execute(&self, command: &Cmd, block: Option<Duration>) -> Result<Value> {
+        if self.clustered && sets_connection_state(command) {
+            return Err((ErrorKind::Client, ONE_CONNECTION).into());
+        }
         let (slot, repeatable) = if self.clustered { self.describe(command).await? } else { (None, false) };
         self.send(command, slot, repeatable, block).await
     }

@@ -93,6 +93,16 @@ pub(crate) fn words(command: &Cmd) -> Vec<&[u8]> {
     command.args_iter().take(6).map(|arg| if let Arg::Simple(word) = arg { word } else { b"0" }).collect()
 }
 
+/// Whether later commands depend on running on the same connection as this one.
+pub(crate) fn sets_connection_state(command: &Cmd) -> bool {
+    let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+    match words(command)[..] {
+        [name, verb, ..] if is(name, "txn") || is(name, "ws") => is(verb, "begin") || is(verb, "auth"),
+        [name, ..] => ["auth", "multi", "txn.begin"].iter().any(|stateful| is(name, stateful)),
+        [] => false,
+    }
+}
+
 /// What COMMAND INFO says about a command.
 #[derive(Default)]
 pub(crate) struct Spec {

@@ -29,6 +29,7 @@ async fn keys_and_pipelines(client: &mut MoonClient) -> Result<()> {
     assert_eq!(client.run::<Vec<String>>(cmd("MGET").arg(&keys)).await?, keys);
     assert_eq!(client.cache().invalidate_prefix("k").await?, 50);
     assert_eq!(pipe().atomic().incr("{a}1", 1).incr("{a}2", 2).query_async::<(u8, u8)>(client).await?, (1, 2));
+    assert!(client.run::<()>(&cmd("MULTI")).await.unwrap_err().to_string().contains("pipe().atomic()"));
     let redirected = only(&variable("MOON_URL")).await?.get("a").await;
     assert_eq!(redirected.unwrap_err().code(), Some("MOVED"));
 
