@@ -44,20 +44,29 @@ static uint64_t compared_ms, stored_ms, batch_version;
 static struct ctl_call store_call;
 static bool storing;
 
-PRINTF_LIKE(2, 3) static void note(bool grave, const char *format, ...)
+/* Keeps an event for CLUSTER EVENTS. `format` names fields for the server log, as "%s{node}", which the text leaves out. */
+PRINTF_LIKE(1, 2) static void keep(const char *format, ...)
 {
-    char text[700];
+    char text[700], *to = text;
     va_list args;
     va_start(args, format);
     (void)vsnprintf(text, sizeof text, format, args);
     va_end(args);
-    if (grave)
-        log_warning("cluster", "%s", text);
-    else
-        log_notice("cluster", "%s", text);
+    /* The values are ids, addresses and numbers, so every brace comes from the format. */
+    for (const char *from = text; *from != 0; from++) {
+        const char *close = *from == '{' ? strchr(from, '}') : NULL;
+        if (close != NULL)
+            from = close;
+        else
+            *to++ = *from;
+    }
+    *to = 0;
     if (pending.len < PENDING_BYTES_MAX)
         buf_addf(&pending, "%" PRId64 "\t%s\n", clock_wall_us(&clock_real) / 1000, text);
 }
+
+#define NOTE(grave, ...)                                                                           \
+    (log_write((grave) ? LOG_WARNING : LOG_NOTICE, "cluster", __VA_ARGS__), keep(__VA_ARGS__))
 
 /* ---- comparing */
 
@@ -120,12 +129,12 @@ static void compare_nodes(const struct seen *now)
         const struct seen_node *n = &nodes[i];
         const char *news = news_of_node(find(&last.nodes, sizeof *n, n->id), n);
         if (news != NULL)
-            note(n->down || n->hangs, "node %s at %s %s", topo_id_hex(n->id).text, n->address.text,
-                 news);
+            NOTE(n->down || n->hangs, "node %s{node} at %s{address} %s{change}",
+                 topo_id_hex(n->id).text, n->address.text, news);
     }
     for (size_t i = 0; i < last.nodes.len / sizeof *before; i++)
         if (find(&now->nodes, sizeof *nodes, before[i].id) == NULL)
-            note(false, "node %s at %s has left", topo_id_hex(before[i].id).text,
+            NOTE(false, "node %s{node} at %s{address} has left", topo_id_hex(before[i].id).text,
                  before[i].address.text);
 }
 
@@ -134,28 +143,30 @@ static void compare_group(const struct seen *now, const struct seen_group *old,
 {
     const char *primary = address_in(now, g->primary);
     if (!topo_id_equal(g->primary, old->primary))
-        note(false, "%s has taken over from %s", primary, address_in(&last, old->primary));
+        NOTE(false, "%s{primary} has taken over from %s{former}", primary,
+             address_in(&last, old->primary));
     if (g->slots != old->slots)
-        note(false, "the group of %s now has %u slots, previously %u", primary, g->slots,
-             old->slots);
+        NOTE(false, "the group of %s{primary} now has %u{slots} slots, previously %u{former_slots}",
+             primary, g->slots, old->slots);
     if (g->mode != old->mode)
-        note(false, "the group of %s has mode %s", primary, topo_mode_name(g->mode));
+        NOTE(false, "the group of %s{primary} has mode %s{mode}", primary, topo_mode_name(g->mode));
     if (g->in_sync != old->in_sync || g->members != old->members)
-        note(false, "the group of %s has %u of %u members in sync", primary, g->in_sync,
-             g->members);
+        NOTE(false, "the group of %s{primary} has %u{in_sync} of %u{members} members in sync",
+             primary, g->in_sync, g->members);
 }
 
 static void compare_state(const struct seen *now)
 {
     if (!topo_id_equal(now->leader, last.leader) && topo_id_is_none(now->leader))
-        note(true, "the Raft log has no leader");
+        NOTE(true, "the Raft log has no leader");
     else if (!topo_id_equal(now->leader, last.leader))
-        note(false, "%s leads the Raft log", address_in(now, now->leader));
+        NOTE(false, "%s{leader} leads the Raft log", address_in(now, now->leader));
     if (now->unserved == 0 && last.unserved > 0)
-        note(false, "cluster state changed: ok, all slots are served");
+        NOTE(false, "cluster state changed: ok, all slots are served");
     if (now->unserved > 0 && last.unserved == 0 && was_whole)
-        note(true,
-             "cluster state changed: fail, %u slots are not served. `moonctl health` says why",
+        NOTE(true,
+             "cluster state changed: fail, %u{slots} slots are not served. `moonctl health` says "
+             "why",
              now->unserved);
     was_whole |= now->unserved == 0;
 }

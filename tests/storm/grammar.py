@@ -61,6 +61,7 @@ WORDS = {
     "search field": one_of("tag"), "search query": one_of("*", "red", "@tag:{red}", "@number:[1 5]", "fo*", "-frog"), "dialect": one_of(2),
     "search group": word, "attributes": one_of('{"year": 7}', ""), "vector_set start": one_of("-"),
     "vector_set end": one_of("+"), "graph id": between(0, 5), "graph source": between(0, 5), "graph target": between(0, 5),
+    "graph json": one_of('{"age": 4, "name": null}'),
     "graph start": between(0, 5), "graph field": one_of("embedding"), "label": one_of("Person", "City"), "property": one_of("name", "age"),
     "vector": lambda d: d.vector(), "blob": lambda d: d.vector(), "similarity": one_of(0.1), "alpha": one_of(0.5),
     "item": one_of(*MEMBERS, *range(40)), "capacity": one_of(8, 30, 20000), "error_rate": one_of(0.01), "bf error": one_of(0.1),

@@ -11,6 +11,7 @@ import time
 import pytest
 
 from moonlib.certs import Certificates
+from moonlib.cluster import start_cluster
 from moonlib.server import ROOT, StartFailed, free_port, start_moon
 from moonlib.together import until
 
@@ -34,6 +35,14 @@ def test_json_lines_carry_fields():
     assert any(line.get("shards") == 2 for line in lines)
     assert any(line.get("client_id") == client_id and line["peer"].startswith("127.0.0.1:") for line in lines)
     assert not any("{" in line["msg"] for line in lines)
+
+
+def test_events_of_the_cluster_carry_fields():
+    with start_cluster(2, args=["--log-format", "json"]) as cluster:
+        first, second = cluster.nodes
+        until(lambda: any(line.get("node") == second.id and line.get("change") == "has joined" for line in map(json.loads, first.log().splitlines())))
+        events = until(lambda: "has joined" in (text := str(first.call("CLUSTER", "EVENTS"))) and text)
+        assert "{" not in events
 
 
 def test_no_call_names_a_field_twice_or_like_a_fixed_one():
