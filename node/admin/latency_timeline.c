@@ -21,11 +21,11 @@ static struct {
     struct stat_histogram latency;
 } before;
 
-/* Administration, and whatever runs without the data, is left out. Otherwise an idle node would show the latency of being watched. */
+/* Administration, and whatever runs without the data, is left out, except DEBUG. Otherwise an idle node would show the latency of being watched. */
 static bool is_monitoring(const struct cmd_spec *spec)
 {
     return (spec->flags & (CMD_ADMIN | CMD_LOADING | CMD_STALE)) != 0 &&
-           (spec->flags & (CMD_PUBSUB | CMD_WRITE | CMD_READONLY)) == 0 &&
+           (spec->flags & (CMD_PUBSUB | CMD_WRITE | CMD_READONLY | CMD_PROTECTED)) == 0 &&
            spec->spread != SPREAD_SCRIPT;
 }
 

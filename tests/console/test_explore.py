@@ -94,7 +94,7 @@ def test_a_vector_set_and_an_index_of_json(ui, db):
     ui.sees("A FLAT index has no graph", card="HNSW layers")
     ui.open("browser?key=songs")
     ui.main.get_by_role("link", name="Map and search").click()
-    ui.sees("s00.000", card="Exact")
+    ui.sees('s0{"genre":"folk"}0.000', card="Exact")
     ui.sees("folk", card="Vector map")
     ui.sees("Layer 0", card="HNSW layers")
     ui.audit("search-set")

@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import random
+import socket
 import struct
 
 import pytest
@@ -145,6 +146,26 @@ def test_vitals_name_a_blocked_node_and_its_latency(cluster):
     until(lambda: vitals("waiting") == 0, pause=0.05)
 
 
+def test_an_operation_is_cancelled_and_ends_with_its_node():
+    """The store is a socket of this test that never answers, so moonctl waits."""
+    with socket.create_server(("127.0.0.1", 0)) as store:
+        variables = ["env", f"AWS_ENDPOINT_URL=http://127.0.0.1:{store.getsockname()[1]}", "AWS_ACCESS_KEY_ID=a", "AWS_SECRET_ACCESS_KEY=b"]
+        store.settimeout(60)
+        with start_with_admin(["--appendonly", "yes", "--admin-backup-url", "s3://bucket/moon"], prefix=variables) as node:
+            assert node.admin.ask("/api/v1/operation", {"action": "backup"}).body["operation"]["state"] == "running"
+            first = store.accept()[0]
+            assert node.admin.ask("/api/v1/operation", {"action": "backup"}).status == 409
+            node.admin.ask("/api/v1/operation", method="DELETE")
+            until(lambda: node.admin.ask("/api/v1/operation").body["operation"]["state"] == "cancelled", pause=0.05)
+            assert node.admin.ask("/api/v1/operation", {"action": "backup"}).status == 200
+            second = store.accept()[0]
+        for connection in first, second:
+            with connection:
+                connection.settimeout(60)
+                while connection.recv(4096):  # It ends when moonctl is gone.
+                    pass
+
+
 def check_trace(trace, nearest):
     """Layers only go down, every step hangs on an earlier one, and the walk passes the nearest vector."""
     steps = dict(trace["map"])["steps"]
@@ -161,20 +182,26 @@ def test_traces_and_settings_of_one_node():
     vectors = [struct.pack("<8f", *(draw.gauss(0, 1) for _ in range(8))) for _ in range(4500)]
     with start_with_admin(shards=1) as node:
         client, admin = node.client(), node.admin
+        workspace, tenant = admin.call("WS", "CREATE", "acme"), basic("tenant", "pw")  # Its keys must show without their prefix.
+        admin.call("ACL", "SETUSER", "tenant", "on", ">pw", "~*", "+@all", f"workspace={workspace}")
+        admin.call("ACL", "SETUSER", "narrow", "on", ">pw", "~other:*", "+@all", f"workspace={workspace}")
+        client.call("AUTH", "tenant", "pw")
         client.call("FT.CREATE", "ix", "SCHEMA", "t", "TAG", "v", "VECTOR", "HNSW", 6, "TYPE", "FLOAT32", "DIM", 8, "DISTANCE_METRIC", "L2")
         query = {"base64": base64.b64encode(vectors[7]).decode()}
-        assert dict(admin.call("FT.TRACE", "ix", "v", query)[0]["map"])["steps"] == []
+        assert dict(admin.call("FT.TRACE", "ix", "v", query, headers=tenant)[0]["map"])["steps"] == []
+        assert "NOPERM" in admin.call("FT.TRACE", "ix", "v", query, headers=basic("narrow", "pw"))["error"]
+        assert "Unknown Index" in admin.call("FT.TRACE", "ix", "v", query)["error"]
         client.pipeline([command for n, v in enumerate(vectors) for command in (("HSET", f"d{n}", "v", v), ("VADD", "set", "FP32", v, f"d{n}"))])
         for command in ["FT.TRACE", "ix", "v", query], ["VSIM", "set", "ELE", "d7", "TRACE"]:
             def trace(command=command):
-                reply = admin.call(*command)
+                reply = admin.call(*command, headers=tenant)
                 return reply[0] if isinstance(reply, list) else reply
             until(lambda: dict(trace()["map"])["linked"] == len(vectors), pause=0.05)
             check_trace(trace(), "d7")
         for command, error in [(["FT.TRACE", "no", "v", query], "Unknown Index"), (["FT.TRACE", "ix", "t", query], "no such vector field"),
                                (["FT.TRACE", "ix", "v", "short"], "DIM"), (["FT.TRACE", "ix", "v", query, "EF_RUNTIME", 0], "1 to 200"),
                                (["VSIM", "set", "ELE", "d7", "TRACE", "TRUTH"], "neither")]:
-            assert error in admin.call(*command)["error"]
+            assert error in admin.call(*command, headers=tenant)["error"]
 
         settings = {row["name"]: row for row in admin.ask("/api/v1/settings").body["settings"]}
         assert settings["appendfsync"]["default"] == "everysec" and "always" in settings["appendfsync"]["choices"]

@@ -36,7 +36,8 @@ export function useQuery<T>(load: (signal: AbortSignal) => Promise<T>, inputs: u
       );
       if (abort.signal.aborted) return;
       setResult({ id, round, ...outcome });
-      if (everyMs) schedule();
+      // Asking again for what is denied would only fill ACL LOG.
+      if (everyMs && !("error" in outcome && outcome.error.startsWith("NOPERM"))) schedule();
     };
     void run();
     return () => {

@@ -12,7 +12,7 @@ const STOPS: [address: string, title: string, text: string][] = [
   [
     href("search"),
     "Search and vectors",
-    "Type a word to compare text, vector and hybrid search. Below are the map and the way of the search.",
+    "Type a word to compare text, vector and hybrid search. The map is below. Choose the vector set at the top right to see a path through HNSW layers.",
   ],
   [
     href("graph"),

@@ -29,17 +29,22 @@ export const peak = (values: number[]) => values.reduce((most, value) => (value 
 
 function Area({ points, floor, stroke }: { points: [number, number][]; floor: number; stroke: string }) {
   const id = useId();
-  const known = points.filter(([x, y]) => Number.isFinite(x + y));
-  if (!known[0]) return null;
-  const line = "M" + known.map(([x, y]) => `${x.toFixed(1)},${y.toFixed(1)}`).join("L");
+  // A missing value breaks the line: joining its neighbours would show figures that nobody measured.
+  const runs: [number, number][][] = [[]];
+  for (const point of points)
+    if (Number.isFinite(point[0] + point[1])) runs.at(-1)?.push(point);
+    else runs.push([]);
+  const lines = runs.flatMap((run) =>
+    run[0] ? { start: run[0][0], path: `M${run.map(([x, y]) => `${x.toFixed(1)},${y.toFixed(1)}`).join("L")}h.1` } : [],
+  );
   return (
     <>
       <linearGradient id={id} x2="0" y2="1">
         <stop stopColor={stroke} stopOpacity=".3" />
         <stop offset="1" stopColor={stroke} stopOpacity=".02" />
       </linearGradient>
-      <path d={`${line}V${floor}H${known[0][0]}Z`} fill={`url(#${id})`} />
-      <path className="line" d={known.length > 1 ? line : `${line}h.1`} stroke={stroke} />
+      <path d={lines.map(({ start, path }) => `${path}V${floor}H${start}Z`).join("")} fill={`url(#${id})`} />
+      <path className="line" d={lines.map(({ path }) => path).join("")} stroke={stroke} />
     </>
   );
 }

@@ -128,22 +128,23 @@ function drawCurves(pen: CanvasRenderingContext2D, curves: Curve[], radius: numb
   pen.stroke();
 }
 
-function write(pen: CanvasRenderingContext2D, text: string, { x, y }: Spot, angle = 0) {
+function write(pen: CanvasRenderingContext2D, text: string, { x, y }: Spot, angle = 0, scale = 1) {
   pen.save();
   pen.translate(x, y);
   pen.rotate(angle);
+  pen.scale(scale, scale);
   pen.strokeText(text, 0, 0);
   pen.fillText(text, 0, 0);
   pen.restore();
 }
 
-/** A label runs along its link. Unless it is forced, it is left out where the link is too short for it. */
+/** A label runs along its link, in smaller type where that is short. Unless it is forced, it is left out where it cannot be read. */
 function writeLabel(pen: CanvasRenderingContext2D, curve: Curve, forced: boolean) {
   const [from, , , to] = curve.points;
   const label = clip(curve.link.label ?? "", 24);
-  const fits =
-    (from === to && pen.canvas.clientWidth > 500) || Math.hypot(to.x - from.x, to.y - from.y) > pen.measureText(label).width + 18;
-  if (forced || fits) write(pen, label, spotOn(curve, 0.5), Math.atan((to.y - from.y) / (to.x - from.x)) || 0);
+  const room = from === to ? pen.canvas.clientWidth / 12 : Math.hypot(to.x - from.x, to.y - from.y) - 16;
+  const scale = forced ? 1.1 : Math.min(1, room / pen.measureText(label).width);
+  if (scale >= 0.7) write(pen, label, spotOn(curve, 0.5), Math.atan((to.y - from.y) / (to.x - from.x)) || 0, scale);
 }
 
 export function drawScene(pen: CanvasRenderingContext2D, dots: Dot[], routed: (Curve | undefined)[], selected: Focus, hovered: Focus) {

@@ -69,7 +69,7 @@ export default function Cluster() {
   if (!members[0]?.id)
     return (
       <Page title="Cluster">
-        <Problem>This user may not see the cluster. That takes the ACL rule +cluster|nodes, and no workspace.</Problem>
+        <Problem>This user may not see the cluster. That takes the ACL rule +cluster|nodes.</Problem>
       </Page>
     );
   const mayOperate = members.some(({ vitals }) => vitals.id);

@@ -31,7 +31,7 @@ function useLayout(nodes: GraphNode[], links: Link[], dimensions: number): Posit
   const mean = (axis: keyof Place) => placed.reduce((sum, place) => sum + (place[axis] ?? 0), 0) / placed.length;
   const centre = { x: mean("x"), y: mean("y"), z: mean("z") };
   const known = placed.map(({ x = 0, y = 0, z = 0 }) => ({ x: x - centre.x, y: y - centre.y, z: z - centre.z }));
-  const reach = known.reduce((most, { x, y, z }) => Math.max(most, Math.abs(x) / 1.6, Math.hypot(y, z)), 90);
+  const reach = known.reduce((most, { x, y, z }) => Math.max(most, Math.abs(x) / 1.6, Math.hypot(y, z)), 130);
   return known.map(({ x, y, z }) => [x / reach, y / reach, z / reach]);
 }
 
@@ -94,7 +94,7 @@ function Inspector({
         <div>
           {toNode(edge.from)} <span className="dim">→</span> {toNode(edge.to)}
         </div>
-        <Facts items={[["id", edge.id], ...edge.properties]} />
+        <Facts items={[["id()", edge.id], ...edge.properties]} />
       </Card>
     );
   if (!node)
@@ -124,7 +124,7 @@ function Inspector({
         </>
       }
     >
-      <Facts items={[["id", node.id], ...node.properties]} />
+      <Facts items={[["id()", node.id], ...node.properties]} />
       <Table
         rows={edges.filter(({ from, to }) => from === node.id || to === node.id)}
         height={300}

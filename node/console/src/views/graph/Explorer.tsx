@@ -17,7 +17,7 @@ const NO_SCHEMA: Schema = { labels: [], types: [], properties: [], procedures: [
 const NEIGHBOURS_MAX = 50;
 
 const sampleQuery = (label = "") =>
-  `MATCH (n${label && `:${quoteName(label)}`}) OPTIONAL MATCH (n)-[e]->(m) WITH n, e, m LIMIT 1000 RETURN n, e, m ORDER BY e IS NULL LIMIT 40`;
+  `MATCH (n${label && `:${quoteName(label)}`}) OPTIONAL MATCH (n)-[e]->(m) WITH n, e, m LIMIT 1000 RETURN n, e, m ORDER BY e IS NULL LIMIT 30`;
 const deletes = (query: string) =>
   cypherTokens(query).some(({ from, to, kind }) => kind === "command" && /^(delete|drop)$/i.test(query.slice(from, to)));
 

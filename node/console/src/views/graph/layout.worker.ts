@@ -27,11 +27,11 @@ onmessage = ({ data: { places: nodes, links, dimensions } }: MessageEvent<Layout
   const simulation = forceSimulation(nodes, dimensions)
     .stop()
     .alpha(isFresh ? 1 : 0.3)
-    .force("link", forceLink(springs).distance(70))
-    .force("charge", forceManyBody().strength(-160))
-    .force("x", forceX().strength(0.04))
-    .force("y", forceY().strength(0.1))
-    .force("z", forceZ().strength(0.1));
+    .force("link", forceLink(springs).distance(130).strength(0.7))
+    .force("charge", forceManyBody().strength(-300))
+    .force("x", forceX().strength(0.07))
+    .force("y", forceY().strength(0.16))
+    .force("z", forceZ().strength(0.16));
   let reported = performance.now();
   for (let tick = 1; tick <= TICKS; tick++) {
     simulation.tick();

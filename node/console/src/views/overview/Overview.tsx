@@ -27,7 +27,7 @@ function rates(samples: Sample[], counter: keyof Sample): number[] {
 
 export default function Overview() {
   const { state, info, samples: all } = useStore(live);
-  const { members } = useStore(cluster);
+  const { enabled, members } = useStore(cluster);
   const [range, setRange] = useState<Range>("5 min");
   const node = useChosenNode();
   const timeline = useTimeline(RANGES[range], node);
@@ -57,6 +57,11 @@ export default function Overview() {
       actions={actions}
     >
       <Welcome />
+      {enabled && !hasVitals && (
+        <div className="note plain">
+          The first four figures are those of this node. Those of all nodes need the ACL rule +cluster|vitals.
+        </div>
+      )}
       {hasVitals ? (
         <ClusterTiles members={members.filter(({ id }) => !node || id === node)} points={timeline.data?.points ?? []} />
       ) : (
@@ -85,11 +90,17 @@ export default function Overview() {
   );
 }
 
-function History({ points = [], error, marks }: { points?: Point[]; error?: string; marks: Mark[] }) {
+function History({ points: loaded, error, marks }: { points?: Point[]; error?: string; marks: Mark[] }) {
+  const points = loaded ?? [];
   const of = (name: string, field: keyof Point) => ({ name, values: points.map((point) => point[field]) });
   const measured = (name: "p50" | "p99") => ({ name, values: points.map((point) => point[name] || NaN) });
   const charts = [
-    { title: "Throughput", hint: "per second", format: compact, series: [of("Commands", "commands")] },
+    {
+      title: "Throughput",
+      hint: cluster.get().enabled ? "per second; a replica counts the writes it copies" : "per second",
+      format: compact,
+      series: [of("Commands", "commands")],
+    },
     { title: "Latency", hint: "time in the slowest node", format: micros, series: [measured("p50"), measured("p99")] },
     { title: "Errors", hint: "error replies per minute", format: compact, series: [of("Errors", "errors")] },
   ];
@@ -98,7 +109,7 @@ function History({ points = [], error, marks }: { points?: Point[]; error?: stri
       <ChartCard key={chart.title} span={6} times={points.map(({ time }) => time)} marks={marks} {...chart} />
     ) : (
       <Card key={chart.title} title={chart.title} span={6}>
-        <Empty title={error ?? "The node takes a sample every five seconds"} />
+        {loaded || error ? <Empty title={error ?? "The node takes a sample every five seconds"} /> : <Spinner />}
       </Card>
     ),
   );

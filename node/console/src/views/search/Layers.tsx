@@ -121,7 +121,7 @@ export function Layers({ space, probe, ef, onLike }: { space: Space; probe: Prob
   const choice = traces.length > 1 && (
     <Select label="Shard" none="Shard of the best hit" options={names} value={chosen} onChange={setChosen} />
   );
-  const why = space.isFlat ? "A FLAT index has no graph." : "A shard uses a graph from 2,000 vectors on, once they are linked.";
+  const why = space.isFlat ? "A FLAT index has no graph." : "A shard gets its graph when it has more than 2,000 vectors.";
   return (
     <>
       <Card
