@@ -67,7 +67,7 @@ bool gnamed_assign(struct gctx *c, uint32_t node, struct bytes label, struct byt
     uint32_t other;
     if (name.len == 0) return gctx_fail(c, "ERR the name of a node cannot be empty");
     if (!graph_create_index(c, &index)) return false;
-    if (gnamed_find(c, name, false, &other))
+    if (gnamed_find(c, name, false, &other) && other != node)
         return gctx_fail(c, "ERR node %u already has the name '%.*s': GRAPH.SETPROP changes it",
                          other, GARGS_SHOWN(name));
     return !c->failed &&

@@ -5,9 +5,9 @@ import subprocess
 
 import pytest
 
-from moonlib.admin import start_with_admin
+from moonlib.admin import Admin, start_with_admin
 from moonlib.cluster import start_cluster
-from moonlib.server import moonctl_binary
+from moonlib.server import free_port, moonctl_binary
 from moonlib.together import until
 
 SIZES = {"keys": 300, "vectors": 600, "nodes": 300}
@@ -71,10 +71,10 @@ def test_tiny_sizes(node, size):
     assert node.call("DBSIZE") == 0
 
 
-def run_steps(admin, **body):
+def run_steps(admin, headers=(), **body):
     step, steps = 0, 1
     while step < steps:
-        answer = admin.ask("/api/v1/sample", {"step": step, **body})
+        answer = admin.ask("/api/v1/sample", {"step": step, **body}, headers)
         if answer.status != 200:
             return answer.status
         step, steps = step + 1, answer.body["steps"]
@@ -121,3 +121,12 @@ def test_demo_and_top_cover_a_cluster():
         third.kill()
         rows = ctl(first, "top", "--count", 1, "-i", "0.1")["nodes"]
         assert [(row["node"], row["keys"]) for row in rows if row["state"] != "up"] == [(f"127.0.0.1:{third.port}", None)]
+
+
+def test_the_route_covers_a_cluster_behind_a_guarded_console():
+    port, secret = free_port(), {"Authorization": "Bearer s3cret"}
+    with start_cluster(2) as cluster:
+        cluster.add(args=["--admin-port", port, "--console-auth-required", "--console-auth-secret", "s3cret"])
+        cluster.wait_ok()
+        assert run_steps(Admin(port), **SIZES) == 401 and run_steps(Admin(port), secret, **SIZES) == 200
+        assert sum(node.call("DBSIZE") for node in cluster.primaries) == KEYS

@@ -2,6 +2,7 @@
 import base64
 import hmac
 import os
+import re
 import shlex
 import subprocess
 
@@ -18,7 +19,7 @@ GUARDED = shlex.split('--console-auth-required --console-auth-secret "your-secre
 
 def typing(node):
     client = node.client(resp=3)
-    return lambda line: client.call(*shlex.split(line))
+    return lambda line: client.call(*(quoted or double or bare for quoted, double, bare in re.findall(r"""'([^']*)'|"([^"]*)"|(\S+)""", line)))
 
 
 @pytest.fixture(name="typed")
@@ -71,10 +72,20 @@ def test_json_values_keep_their_types(typed):
     ("Doc '{\"a\":1}'", b"Doc", {b"a": 1}),
     ("n1 city '{\"a\":1}'", b"city", {b"_name": b"n1", b"a": 1}),
     ("paris :city '{}'", b"city", {b"_name": b"paris"}),
+    ("a A '{\"_name\":\"a\"}'", b"A", {b"_name": b"a"}),
     ("Alice Person '{}'", b"Person", {b"_name": b"Alice"}),
 ])
 def test_spelling_tells_the_two_forms_of_addnode_apart(typed, words, label, properties):
     assert node_of(typed, typed(f"GRAPH.ADDNODE g {words}")) == ([label], properties)
+
+
+def test_json_at_its_limits(typed):
+    def nested(depth):
+        return f"""'{{"l":{"[" * depth}{"]" * depth}}}'"""
+
+    assert typed(f"GRAPH.ADDNODE g a A {nested(127)}") == 0
+    assert "not valid JSON" in refusal(typed, f"GRAPH.ADDNODE g b A {nested(5000)}")
+    assert "at most 1 MiB" in refusal(typed, f"""GRAPH.ADDNODE g b A '{{"s":"{"x" * 2**20}"}}'""")
 
 
 def test_a_name_wins_over_an_id_and_needs_no_index(typed):
