@@ -1,12 +1,12 @@
-"""`ui`: a fresh page on a node with the demo data. A test fails if its page logged an error or made a foreign request."""
+"""`ui`: a fresh page on a node with the data of shop_data.py. A test fails if its page logged an error or made a foreign request."""
 import os
 import shutil
 
 import pytest
 from playwright.sync_api import sync_playwright
+from shop_data import load
 
 from driver import Driver, start_node
-from moonlib.packages import run_example
 from moonlib.setups import FULL
 
 
@@ -23,7 +23,7 @@ def fixture_browser():
 def fixture_node():
     with start_node() as node:
         if FULL:
-            run_example("demo_data", node)
+            load(node.db)
         yield node
 
 

@@ -3,9 +3,10 @@ import urllib.request
 
 import pytest
 from playwright.sync_api import expect
+from shop_data import load
 
 from driver import start_node
-from moonlib.packages import CONSOLE, run_example
+from moonlib.packages import CONSOLE
 from moonlib.together import until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
@@ -180,7 +181,7 @@ def test_settings_users_and_help(ui, db):
 
 def test_login(ui):
     with start_node() as ui.node:
-        run_example("demo_data", ui.node, "--products", 50)
+        load(ui.node.db, 50)
         ui.node.db.execute_command("ACL", "SETUSER", "reader", "on", ">pw", "~*", "+@read")
         ui.node.db.config_set("requirepass", "sesame")
         ui.open("overview")
@@ -199,6 +200,7 @@ def test_login(ui):
 
         ui.click("Log out", ui.page)
         ui.log_in("reader", "pw")
+        ui.sees("reader")  # The page has loaded anew.
         ui.open("overview")
         ui.sees("may not see the figures")
         ui.open("browser?key=visits")

@@ -56,7 +56,3 @@ def python_with(folder, *packages):
 
 def url_of(node):
     return f"redis://127.0.0.1:{node.port}"
-
-
-def run_example(name, node, *args):
-    return run(sys.executable, ROOT / f"cli/examples/{name}.py", *args, MOON_URL=url_of(node), PYTHONPATH=str(PYTHON_SDK))

@@ -124,5 +124,6 @@ RECIPES = {
     "ft.cursor": cursor, "ft.profile": lambda d: [index(d), d.one("SEARCH", "AGGREGATE"), "QUERY", d.word("search query")],
     "ft.hybrid": lambda d: [index(d), "SEARCH", "red", "VSIM", "@vector", "$v", *near(d)],
     "ft.cachesearch": lambda d: [index(d), "h:", KNN, "THRESHOLD", 9, *near(d)], "ft.navigate": lambda d: [index(d), KNN, "LINKS", "tag", *near(d)],
+    "ft.trace": lambda d: [index(d), "vector", near(d)[-1]],
     "ft.recommend": lambda d: [index(d), "POSITIVE", d.key("h")], "ft.expand": lambda d: [index(d), d.key("h"), "DEPTH", 2],
 }
