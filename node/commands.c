@@ -117,8 +117,8 @@ static void fill_places(void)
     }
 }
 
-/* ---- rename-command: other names for clients and scripts. The WAL and COMMAND keep the
- * original names. */
+/* ---- rename-command, which gives commands other names for clients and scripts. The WAL and
+ * COMMAND keep the original names. */
 
 struct other_name {
     struct other_name *next;
@@ -127,7 +127,7 @@ struct other_name {
     uint8_t text[];
 };
 static struct other_name *other_names;
-static bool *nameless; /* By command id: rename-command has disabled it. */
+static bool *nameless; /* By command id: true if rename-command has disabled the command. */
 static uint32_t nameless_top;
 
 COLD static struct other_name **find_other(struct bytes name)

@@ -10,7 +10,7 @@ struct request;
 
 /* Copies and numbers all command specs, including subcommands, and builds the hash table. */
 void commands_init(void);
-/* Returns the top-level command of that name, or NULL. It takes a few nanoseconds. */
+/* Returns the top-level command of that name, or NULL. A lookup takes a few nanoseconds. */
 const struct cmd_spec *commands_find(struct bytes name);
 /* Returns the subcommand of a container command such as CONFIG, or NULL. */
 const struct cmd_spec *commands_find_sub(const struct cmd_spec *container, struct bytes name);

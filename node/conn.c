@@ -32,7 +32,7 @@
 bool acl_free[ACL_USERS_MAX] = {[ACL_NODE] = true, [ACL_PEER] = true};
 const struct authority *authority;
 
-/* ---- opening and closing */
+/* ---- Opening and closing a connection */
 
 static void on_data(struct io_stream *s, const uint8_t *data, size_t len);
 static void on_early_data(struct io_stream *s, const uint8_t *data, size_t len);
@@ -81,7 +81,8 @@ static void delist(const struct conn *c)
 
 bool conn_is_local(const struct conn *c)
 {
-    if (c->flags & CONN_PEER) return false; /* The other node speaks for a client from anywhere. */
+    /* Another node forwards for a client that may be on any machine. */
+    if (c->flags & CONN_PEER) return false;
     return (c->flags & CONN_UNIX) || strncmp(c->peer, "127.", 4) == 0 ||
            strncmp(c->peer, "[::1]", 5) == 0;
 }
@@ -272,7 +273,7 @@ size_t conn_memory_bytes(const struct conn *c)
            c->marks_cap * sizeof *c->marks + c->pends_cap * sizeof *c->pends + of_parts;
 }
 
-/* ---- input */
+/* ---- Receiving and parsing input */
 
 void conn__ready(struct conn *c)
 {
@@ -289,8 +290,8 @@ static bool is_blocked(const struct conn *c)
     return c->flags & (CONN_WAITS | CONN_CLOSE_AFTER_REPLY);
 }
 
-/* A client in a blocking command is still read from. It may write much before it reads, or plan
- * to unblock itself from another connection. */
+/* True if c's socket is still read although c waits. A client in a blocking command may write
+ * much before it reads, or plan to unblock itself from another connection. */
 static bool is_read_on(const struct conn *c)
 {
     return unlikely(c->flags & CONN_WAIT_KEYS) && !conn__memory_is_short(c);
@@ -357,7 +358,8 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
         if (c->consumed == 0 && c->in.len - c->in_done < c->parser.bytes_wanted) return;
     }
     conn__ready(c);
-    /* A paused connection is not settled, so copy its input before the receive buffer is reused. */
+    /* conn__settle() does not run for a paused connection, so copy its input before the receive
+     * buffer is reused. */
     if (!(c->flags & CONN_READY)) copy_chunk(c);
 }
 
@@ -535,7 +537,7 @@ void conn_unblock(struct conn *c, uint32_t flag)
     if (c->flags & CONN_EOF) conn__close_if_drained(c);
 }
 
-/* ---- order of replies */
+/* ---- Keeping replies in the order of their requests */
 
 static void mark_gate(struct conn *c, size_t start)
 {
@@ -746,7 +748,7 @@ void conn_answered(struct conn *c, size_t start)
     leave_head(c);
 }
 
-/* ---- output */
+/* ---- Sending output */
 
 void conn__dirty(struct conn *c)
 {
@@ -835,8 +837,8 @@ static void send_prefix(struct conn *c, size_t len)
     send(c);
 }
 
-/* Moves a large `out` buffer to the queue of chunks. Gated output stays in `out`, where its
- * marks refer to it. */
+/* Moves a large `out` buffer to the queue of chunks. Output in a commit wait stays in `out`,
+ * because the gate marks refer to it there. */
 static void set_aside(struct conn *c)
 {
     if (likely(c->out.len < PIECE_BYTES_MIN) || c->marks_count > 0 || c->far_from != FAR_NONE)
@@ -1039,7 +1041,7 @@ void conn__fail_gated(struct worker *w)
     worker_each_conn(w, fail_pends, NULL);
 }
 
-/* ---- once a second */
+/* ---- Timeouts and buffer shrinking, once a second */
 
 /* Frees the empty rings, which a deep pipeline may have made large. */
 static void shrink_rings(struct conn *c)

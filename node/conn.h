@@ -75,7 +75,7 @@ enum conn_flag {
     CONN_UNHEARD = 1 << 12, /* Input was or will be discarded, because the connection is closing. */
     CONN_FIN = 1 << 13,     /* During shutdown: all output and the FIN were sent. */
     CONN_MULTI = 1 << 14,   /* Inside MULTI: commands are queued (dispatch/multi.c). */
-    /* The request that set skip_batch did run, so it must not be parsed again. */
+    /* The request that set conn.skip_batch has run, so it must not be parsed again. */
     CONN_RAN = 1 << 15,
     CONN_TXN = 1 << 27,       /* Inside TXN BEGIN (txn/txn.c). */
     CONN_WAIT_KEYS = 1 << 16, /* Parsing is paused by a blocking command (dispatch/block.c). */
@@ -83,14 +83,17 @@ enum conn_flag {
     CONN_INSPECTED = 1 << 17,
     CONN_WAIT_PAUSE = 1 << 18, /* Parsing is paused by CLIENT PAUSE (admin/pause.h). */
     CONN_TLS = 1 << 19,        /* The connection uses TLS (secure.h). */
-    CONN_PEER = 1 << 20,       /* Another node forwards a client's requests over it (proxy/). */
-    CONN_LOCAL = 1 << 21,      /* Its requests are never forwarded to another node. */
-    /* With CONN_OFFLOADS: the values for all its requests in this batch are loaded. */
+    /* Another node forwards a client's requests over this connection (proxy/). */
+    CONN_PEER = 1 << 20,
+    CONN_LOCAL = 1 << 21, /* The connection's requests are never forwarded to another node. */
+    /* With CONN_OFFLOADS: the values for all of the connection's requests in this batch are in
+     * memory. */
     CONN_LOADED = 1 << 22,
-    CONN_ADMIN_PORT = 1 << 23, /* It serves a request of the admin port (proxy/scope.c). */
+    /* The connection serves a request of the admin port (proxy/scope.c). */
+    CONN_ADMIN_PORT = 1 << 23,
     /* Replies may have to wait for replicas or for the lease; see conn.may_send. */
     CONN_COMMITS = 1 << 24,
-    /* Its requests may need values that are on disk (offload/offload.h). */
+    /* The connection's requests may need values that are on disk (offload/offload.h). */
     CONN_OFFLOADS = 1 << 28,
     /* Parsing is paused until offloaded values are loaded or memory is freed. */
     CONN_WAIT_DISK = 1 << 29,
@@ -138,7 +141,8 @@ struct conn {
     struct gate_mark *marks;
     uint32_t marks_head, marks_count, marks_cap;
     uint64_t gate_lsn; /* The highest WAL position that any reply so far depends on. */
-    /* While there are gate marks, output may be sent up to this stream offset. */
+    /* While some output is in a commit wait (struct gate_mark), output may be sent only up to
+     * this stream offset. */
     uint64_t open_end;
     /* Output from this stream offset on waits for the WALs of other shards (dispatch/gate.c).
      * FAR_NONE if no output does. */
@@ -157,7 +161,7 @@ struct conn {
     uint8_t pends_shard; /* The shard that runs all requests in flight, or PENDS_MIXED. */
     bool steps; /* Input is parsed in steps, for `pipeline-order strict` (dispatch/dispatch.c). */
     uint8_t step_kind; /* The enum pends_kind of the current step. */
-    uint32_t due;      /* Requests in flight on other shards (dispatch/answer.c). */
+    uint32_t due;      /* Number of requests in flight on other shards (dispatch/answer.c). */
     /* `txns` counts multi-shard transactions and reads in flight, and `txns_global` those that
      * lock all keys. `multishard_window` limits `txns` (dispatch/multishard.c). `waits` counts
      * commands that wait for key locks on this shard (dispatch/wait.c). */
@@ -167,7 +171,7 @@ struct conn {
     /* Optimistic multi-shard reads in flight, oldest first (dispatch/gather.c). */
     struct gather *gathers, **gathers_tail;
     uint32_t gathers_count;
-    uint32_t unran; /* Placeholders whose requests are not yet known to have run. */
+    uint32_t unran; /* Number of placeholders whose requests are not yet known to have run. */
     /* CONN_WAIT_ORDER ends when `unran` reaches 0, without waiting for the answers. */
     bool waits_runs;
     /* An optimistic read is being retried as a transaction, for placeholder redo_pend. */
@@ -175,14 +179,15 @@ struct conn {
     uint32_t redo_pend;
     bool is_gathered;
     struct conn *gathered_next;
-    /* Requests that were sent back. They are resent in order before more input is parsed. */
+    /* Number of requests that other shards sent back without running them. They are resent in
+     * order before more input is parsed. */
     uint32_t returned_count;
     uint32_t round;
     size_t far_last;     /* Size of the last large answer from another shard. */
     uint64_t *far_bytes; /* Bytes of large answers received, by shard. NULL until the first one. */
     struct conn *ready_next, *dirty_next, *gated_next, *room_next;
     uint8_t room_for; /* With CONN_WAIT_ROOM: the `wanted` argument of backpressure__wait(). */
-    /* Links the connections whose input is settled at the end of this loop iteration. */
+    /* Links the connections for which conn__settle() runs at the end of this loop iteration. */
     struct conn *touched_next;
     /* If this equals worker.batch_id, the connection's remaining requests in the batch are
      * skipped and parsed again later. */
@@ -199,14 +204,15 @@ struct conn {
     uint8_t leaves_for, leaves_passes;
     uint64_t leaves_since_ns;
     struct conn *leaving_next;
-    /* Used by CLIENT LIST and by timeouts. */
+    /* When the connection was opened and last active, for CLIENT LIST and timeouts. */
     int64_t created_ms, active_ms;
     const struct cmd_spec *last_spec;
     void *part[CONN_PARTS_COUNT]; /* Per-connection state of the modules (part.h). */
     /* With CONN_COMMITS: returns how many of the first `ready` bytes of `out` may be sent now. */
     size_t (*may_send)(struct conn *c, size_t ready);
     void (*on_sent)(const struct conn *c); /* Called after each completed send. May be NULL. */
-    /* CONN_INSPECTED is set for a temporary reason, so each request checks it again. */
+    /* CONN_INSPECTED is set for a temporary reason, so each request checks whether the flag is
+     * still needed. */
     bool inspected_for_now;
     /* EXEC is running a connection command: element exec_element of the reply at placeholder
      * exec_pend (dispatch/multi.c). */
@@ -233,7 +239,7 @@ struct conn_traits {
     /* MONITOR or CLIENT PAUSE is active, so every connection needs CONN_INSPECTED. */
     bool all_inspected;
 };
-/* Asks every module, which is too slow for the path of a plain request. */
+/* Collects c's traits from every module. This is too slow to call for each plain request. */
 struct conn_traits conn_traits(const struct conn *c);
 /* Sets or clears CONN_INSPECTED. Call it when c starts or stops subscriptions or tracking, or
  * enters a workspace. */
@@ -279,7 +285,7 @@ uint32_t multi_watched(const struct conn *c); /* Number of keys passed to WATCH.
 size_t multi_bytes(const struct conn *c);
 size_t conn_memory_bytes(const struct conn *c);
 
-/* ---- for worker.c and dispatch/ */
+/* ---- Functions that worker.c and dispatch/ call */
 /* Creates a connection for a socket. `kind` is 0, CONN_UNIX or CONN_TLS. */
 struct conn *conn__open(struct worker *w, int fd, uint32_t kind);
 /* Gives c an established TLS session, which c then owns. Call it right after conn__open() of a
@@ -297,8 +303,8 @@ void conn__ready(struct conn *c); /* Queues c for parsing, unless it is paused o
 void conn__dirty(struct conn *c);
 /* Parses requests of c into the batch. Returns false if the batch filled up first. */
 bool conn__fill(struct worker *w, struct conn *c);
-/* Ends the loop iteration for c. Unconsumed input is copied to c->in, because the receive buffer
- * is about to be reused. */
+/* Ends the loop iteration for c ("settles" c). Unconsumed input is copied to c->in, because the
+ * receive buffer is about to be reused. */
 void conn__settle(struct conn *c);
 /* Applies backpressure to the socket; call it after conn__settle(). It stops reading from a
  * client that sends faster than its requests run, and resumes once the backlog has shrunk. */
@@ -341,7 +347,7 @@ void conn__cron(struct conn *c, int64_t now_ms);
 /* Clears one of the CONN_WAITS flags, and resumes parsing if no other is set. */
 void conn_unblock(struct conn *c, uint32_t flag);
 
-/* ---- stop.c */
+/* ---- Shutdown of a connection (stop.c) */
 /* During shutdown, once the kernel has all of c's output: sends the FIN, provided that the WALs
  * are already closed. */
 void stop__farewell(struct conn *c);

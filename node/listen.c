@@ -14,7 +14,7 @@
 struct door {
     struct io_listener listener;
     int fd;
-    uint32_t kind; /* Kind of its connections: 0, CONN_UNIX or CONN_TLS. */
+    uint32_t kind; /* Kind of the accepted connections: 0, CONN_UNIX or CONN_TLS. */
     bool accepts;
 };
 static struct door doors[4 * CONFIG_BIND_MAX + 1];

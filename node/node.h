@@ -23,8 +23,8 @@ enum node_phase {
     NODE_FOLLOWS,
     NODE_SERVES
 };
-/* Reasons to refuse requests (replication/role.h). They share one word, so a primary with none
- * of them pays for a single test. */
+/* Reasons to refuse requests (replication/role.h). They are bits of one integer, so a primary
+ * checks all of them with a single test. */
 enum role_limit {
     ROLE_STARTING = 1 << 0,     /* node_loading() may be true. */
     ROLE_REPLICA = 1 << 1,      /* Set by role_set_replica(). */
@@ -80,7 +80,8 @@ struct node {
     _Alignas(64) _Atomic uint64_t tickets;
     _Alignas(64) _Atomic uint32_t role_limits; /* Bits of enum role_limit. */
     _Alignas(64) atomic_bool stopping;
-    /* Workers that have finished their requests, and that have closed their WALs (stop.c). */
+    /* During shutdown: the number of workers that have finished their requests, and the number
+     * that have closed their WALs (stop.c). */
     _Atomic uint32_t stop_quiet, stop_logs;
     const char *io_name; /* The I/O backend of the shards: "io_uring", "epoll" or both. */
     /* Why a shard fell back to epoll, as static text. NULL if none did. */

@@ -37,24 +37,27 @@ typedef void part_conn(struct conn *c);
  * and exactly one module supplies it. A step returns false if the request goes no further,
  * because it was answered, was forwarded, or has to wait (conn.skip_batch). */
 enum admit_stage {
-    /* With CONN_TXN. The step does all admission itself; true runs the request as outside a TXN. */
+    /* Runs with CONN_TXN, and does all admission itself. If it returns true, the request runs as
+     * it would outside a TXN. */
     ADMIT_TXN,
-    /* If the registry has no such command. True means that the step has set the spec. */
+    /* Runs if the registry has no such command. If it returns true, the step has set the
+     * request's spec. */
     ADMIT_UNKNOWN,
-    ADMIT_ADD_ID,     /* With CMD_NEEDS_ID, before the arity is checked. */
-    ADMIT_ADD_FIELDS, /* With CMD_NEEDS_FIELDS, before the arity is checked. */
-    ADMIT_WORKSPACE,  /* With ACCESS_SCOPED. Later steps see key names with the workspace prefix. */
-    ADMIT_RIGHTS,     /* If the user has ACL restrictions. */
-    /* In cluster mode. The step calls admit_locally() for a request that this node serves. */
+    ADMIT_ADD_ID,     /* Runs with CMD_NEEDS_ID, before the arity is checked. */
+    ADMIT_ADD_FIELDS, /* Runs with CMD_NEEDS_FIELDS, before the arity is checked. */
+    /* Runs with ACCESS_SCOPED. Later steps see key names with the workspace prefix. */
+    ADMIT_WORKSPACE,
+    ADMIT_RIGHTS, /* Runs if the user has ACL restrictions. */
+    /* Runs in cluster mode, and calls admit_locally() for a request that this node serves. */
     ADMIT_ROUTE,
-    ADMIT_ROLE,       /* If role_is_limited(). */
-    ADMIT_OFFLOAD,    /* With CONN_OFFLOADS. */
+    ADMIT_ROLE,       /* Runs if role_is_limited(). */
+    ADMIT_OFFLOAD,    /* Runs with CONN_OFFLOADS. */
     ADMIT_SUBSCRIBED, /* This step and those up to ADMIT_MONITOR run with CONN_INSPECTED. */
     ADMIT_PAUSE,
     ADMIT_PUSHES,
     ADMIT_TRACKING,
     ADMIT_MONITOR,
-    ADMIT_SLICES, /* If the request is about to run on every shard. */
+    ADMIT_SLICES, /* Runs if the request is about to run on every shard. */
     ADMIT_STAGES
 };
 typedef bool admit_step(struct conn *c, struct request *rq);
@@ -77,10 +80,10 @@ struct worker_part {
     /* Size of the module's state on each worker. The state is zeroed, has its own cache lines,
      * and lives as long as the worker. */
     size_t state_bytes;
-    /* Outside cluster mode, the pass hooks and conn_closed are skipped at no cost. */
+    /* If set, the per-iteration hooks and conn_closed are never called outside cluster mode. */
     bool cluster_only;
-    /* The pass hooks and conn_closed are skipped if this setting is off. It must not change
-     * after startup. */
+    /* Points to a setting that must not change after startup. If the setting is off, the
+     * per-iteration hooks and conn_closed are never called. */
     const bool *only_if;
 
     /* The hooks down to `stop` run on the main thread, in this order. If `init` or `bind`
@@ -184,7 +187,7 @@ enum conn_part_id {
 #define PARTS_BESIDE_MAX 2u
 void part_join(const struct worker_part *part);
 
-/* ---- for the callers of hooks */
+/* ---- Declarations for the code that calls the hooks */
 #define PART_STEPS_MAX (PARTS_COUNT + PARTS_BESIDE_MAX + 1u)
 extern const struct worker_part *all_parts[PART_STEPS_MAX]; /* NULL-terminated. */
 /* Runs the next statement for each module p that has the hook. It scans all modules, so frequent

@@ -1,8 +1,9 @@
 /* Carries push messages between workers. A push is a heap block that moves from list to list:
  * `made` during the loop iteration, held if the WAL must come first, `ready`, and then the inbox
- * of the target worker. It leaves after the answers of the same iteration are published. It is
- * delivered after all answers that had arrived when it was taken in. So it never overtakes an
- * earlier answer. */
+ * of the target worker.
+ *
+ * A push leaves after the answers of the same iteration are published, and is delivered after
+ * all answers that had arrived when it was taken in. So it never overtakes an earlier answer. */
 #include "node/push.h"
 
 #include "node/dispatch/dispatch.h"
@@ -18,7 +19,7 @@ struct push {
 
 _Atomic uint64_t push_channels;
 
-/* ---- creating pushes */
+/* ---- Creating pushes */
 
 static struct push *make(struct worker *w, uint32_t to, push_hear *hear, size_t len)
 {
@@ -68,7 +69,7 @@ void conn_push(struct worker *w, const struct for_conn *to, struct bytes wire)
     if (wire.len > 0) memcpy(p->body + sizeof *to, wire.data, wire.len);
 }
 
-/* ---- sending */
+/* ---- Sending pushes to their target workers */
 
 void push_let_go(struct worker *w, struct push *list)
 {
@@ -113,7 +114,7 @@ void push_publish(struct worker *w)
     w->owes_publish = false;
 }
 
-/* ---- delivery on the target worker */
+/* ---- Delivering pushes, on the target worker */
 
 static void take_in(struct worker *w)
 {
@@ -147,7 +148,7 @@ static void deliver(struct worker *w)
     }
 }
 
-/* ---- module hooks */
+/* ---- Hooks that the worker calls (node/part.h) */
 
 static bool open_part(struct worker *w)
 {

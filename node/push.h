@@ -43,7 +43,7 @@ void conn_push_here(struct conn *c, struct bytes wire);
 /* The number of channels and patterns that have subscribers on this node. pubsub/ maintains it. */
 extern _Atomic uint64_t push_channels;
 
-/* ---- for dispatch/, at the end of a loop iteration */
+/* ---- Sending of pushes, which dispatch/ does at the end of a loop iteration */
 struct push;
 struct push_work {                  /* The push queues of one worker. */
     struct push *made, **made_tail; /* Pushes created in this loop iteration. */

@@ -46,7 +46,7 @@ static struct secures *secures_of(const struct conn *c)
     return part_state(c->worker, secure);
 }
 
-/* ---- certificates */
+/* ---- Loading certificates */
 
 static struct tls_context *context; /* Written only while the other workers are paused. */
 
@@ -87,7 +87,7 @@ bool secure_seconds_left(int64_t *out)
     return true;
 }
 
-/* ---- connections in the handshake */
+/* ---- The lists of connections that are still in the handshake */
 
 static void join_waiting(struct secure *s)
 {
@@ -162,7 +162,7 @@ void secure_free(struct conn *c)
     mem_free(MEM_CONN, s, sizeof *s);
 }
 
-/* ---- output */
+/* ---- Encrypting and sending output */
 
 /* Starts sending `wire`. Returns false if it is empty. */
 static bool send_wire(struct conn *c, struct secure *s)
@@ -219,7 +219,7 @@ bool secure_say_goodbye(struct conn *c)
     return says;
 }
 
-/* ---- input */
+/* ---- Decrypting input */
 
 /* Logs a TLS failure, at most once a second, so that many bad clients cannot flood the server
  * log. */
@@ -300,7 +300,7 @@ static void receive(struct conn *c, struct secure *s, struct bytes sealed)
     if (rc == RC_CLOSED) conn__hear_end(c);
 }
 
-/* ---- the handshake */
+/* ---- Running the handshake in steps */
 
 #define TLS_HANDSHAKE 22 /* First byte of a TLS handshake record. */
 #define SPEAK_TLS                                                                                  \
@@ -373,7 +373,7 @@ static void step(struct secure *s)
     if (s->ended && !(c->flags & CONN_CLOSING)) conn__hear_end(c);
 }
 
-/* ---- module hooks */
+/* ---- Hooks that the worker calls (node/part.h) */
 
 static bool open_part(struct worker *w)
 {

@@ -18,7 +18,7 @@ bool secure_load(void);
 /* Gets the time until the certificate expires. Returns false if there is none. */
 bool secure_seconds_left(int64_t *out);
 
-/* ---- for conn.c, on connections with CONN_TLS */
+/* ---- Functions that conn.c calls for connections with CONN_TLS */
 
 void secure_open(struct conn *c); /* Starts the handshake. Closes c if memory runs out. */
 void secure_adopt(struct conn *c, struct tls *tls);
@@ -28,11 +28,12 @@ void secure_hear(struct conn *c, struct bytes sealed);
 bool secure_hear_end(struct conn *c);
 /* Encrypts and starts sending c->sending. */
 void secure_send(struct conn *c);
-/* Call it when a send completes. Returns true if it has started to send the next piece. */
+/* Continues after a completed send. Returns true if the next piece is now being sent. */
 bool secure_go_on(struct conn *c);
-/* Call it before closing c, once all output is sent. Returns true if it is sending close_notify
+/* Prepares to close c, once all output is sent. Returns true if close_notify is being sent
  * first. */
 bool secure_say_goodbye(struct conn *c);
-void secure_free(struct conn *c); /* Call it once the kernel has finished with c's buffers. */
+/* Frees c's TLS state, once the kernel has finished with c's buffers. */
+void secure_free(struct conn *c);
 
 #endif

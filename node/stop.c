@@ -39,7 +39,7 @@ static void on_tick(struct timer *t)
     reactor_arm(&e->worker->shard.reactor, t, TICK_MS);
 }
 
-/* ---- clients that are slow to read */
+/* ---- Giving up on clients that are slow to read */
 
 struct patience {
     uint64_t since_ms;
@@ -212,8 +212,8 @@ static void finish_answers(struct worker *w)
 
 /* ---- step 3: close the WALs */
 
-/* Settles the replies that wait for other shards' WALs. All WALs are closed now, so each
- * transaction is either complete or has lost a part to a disk error. */
+/* Releases or fails the replies that wait for other shards' WALs. All WALs are closed now, so
+ * each transaction is either complete or has lost one shard's records to a disk error. */
 static void finish_parts(struct worker *w)
 {
     (void)shard_look_at_cut(&w->shard);
@@ -230,7 +230,8 @@ static void close_log(struct worker *w)
         journal_close(w->shard.journal, true);
         w->shard.journal = NULL;
         shard_set_gated(&w->shard, false);
-        /* Without an unfinished transaction, a reply can still be gated only after a disk error. */
+        /* Without an unfinished transaction, a reply can still be in a commit wait only after a
+         * disk error. */
         if (!w->shard.tail.unfinished) worker__fail_gated(w);
     }
     parts_close_files(w);

@@ -57,8 +57,8 @@ void worker_each_conn(struct worker *w, void (*fn)(struct conn *c, void *ctx), v
 
 /* ---- one iteration of the event loop (docs/internals/life-of-a-command.md) */
 
-/* Connections to settle, in the order in which they were served. Those not reached in this
- * iteration go first in the next. */
+/* The connections that need conn__settle() at the end of this iteration, in the order in which
+ * they were served. Those not reached in this iteration go first in the next. */
 struct touched {
     struct conn *head, **tail;
 };
@@ -113,8 +113,9 @@ static void run_batches(struct worker *w, struct touched *touched)
         w->batch_id++;
         struct arena_mark mark = arena_mark(&w->args);
         dispatch_take_requests(w);
-        /* Posts come after requests: the sender of a request may already have seen other parts
-         * of a transaction, so the part here must run first. */
+        /* Process the transactions' RUN messages after taking in the requests. The sender of a
+         * request may already have seen a transaction's effects on other shards, so its share
+         * here must run first. */
         multishard_take_posts(w);
         fill_batch(w, touched);
         if (block_noted(w)) block_take(w);
@@ -134,7 +135,7 @@ static void flush_dirty(struct worker *w)
     }
 }
 
-/* ---- the cut over all WALs */
+/* ---- Following the cut over all WALs */
 
 static void wake_shards(uint64_t shards)
 {
@@ -243,7 +244,8 @@ static void pass(void *ctx)
     run_batches(w, &touched);
     block_end_batches(w);
     parts_run(part_steps.pass_end, w);
-    /* Connections still on the ready list ran out of time. Their input must be settled too. */
+    /* Connections still on the ready list ran out of time. Their leftover input must be saved
+     * too. */
     for (struct conn *c = w->ready_head; c != NULL; c = c->ready_next)
         /* A connection that was cut short has had its turn, and goes to the back. */
         touch(c->pass_commands > 0 ? &touched : &unreached, c);
@@ -270,7 +272,7 @@ static bool expecting(void *ctx)
     return w->outstanding > 0 || w->shard.tail.unfinished;
 }
 
-/* ---- WAL events */
+/* ---- Reacting to events of the WAL */
 
 static void on_durable(void *ctx, uint64_t lsn)
 {
@@ -310,7 +312,7 @@ void worker__give_up_gates(struct worker *w)
     worker__fail_gated(w);
 }
 
-/* Tells all workers that w's WAL has failed or recovered. Transactions with a part in a failed
+/* Tells all workers that w's WAL has failed or recovered. Transactions with records in a failed
  * WAL may never complete, so other shards must not wait for them. */
 static void break_log(struct worker *w, bool broken)
 {
@@ -348,7 +350,7 @@ static void on_refuse(void *ctx, bool on, enum rc rc)
                 w->index, rc_text(rc));
 }
 
-/* ---- once a second */
+/* ---- Upkeep, once a second */
 
 static void sample_ops(struct worker *w, int64_t now_ms)
 {
@@ -395,7 +397,7 @@ static void cron(struct timer *t)
     p->cron(w, now_ms);
 }
 
-/* ---- startup */
+/* ---- Starting a worker */
 
 struct worker *worker_new(uint32_t index)
 {

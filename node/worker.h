@@ -23,8 +23,8 @@
     for (uint64_t left_ = (mask), once_ = 1; left_ != 0; left_ &= left_ - 1, once_ = 1)            \
         for (uint32_t i = (uint32_t)__builtin_ctzll(left_); once_; once_ = 0)
 
-/* Requests parsed before any of them runs. This many keep their arguments, hash buckets and
- * records in the CPU cache. */
+/* The most requests that are parsed before any of them runs. The arguments, hash buckets and
+ * records of this many requests still fit in the CPU cache. */
 #define BATCH_MAX 128u
 
 struct held_answer;
@@ -65,8 +65,8 @@ struct queued { /* One request of a batch. */
             uint64_t conn_id;
             uint64_t taken;
             uint32_t conn_index, pend, part, round;
-            /* Set if the message asks for the key locks of a transaction's part on this shard.
-             * rq.argc is then 0. */
+            /* Set if the message asks for key locks for this shard's share of a multi-shard
+             * transaction. rq.argc is then 0. */
             struct tx_part *part_here;
             /* Hashes and slots of all keys, for an optimistic read (dispatch/gather.c).
              * Otherwise the pointers are NULL. */
@@ -93,20 +93,25 @@ static inline struct for_conn asker_of(const struct queued *q)
 /* A worker's state for multi-shard transactions (dispatch/multishard.c). */
 struct multishard_work {
     struct tx_shard shard;
-    /* Transactions coordinated here that wait to begin a round. */
+    /* Transactions coordinated here that wait to begin a round, which is one attempt to lock
+     * their keys on all their shards. */
     struct multishard *retry, **retry_tail;
-    /* Transactions coordinated here, and local clients' commands that wait for key locks. */
+    /* Number of transactions coordinated here, and of local clients' commands that wait for key
+     * locks. */
     uint32_t open, waits;
     size_t bytes; /* Memory of the transactions and optimistic reads coordinated here. */
     /* The barrier transaction that has all keys locked for this worker, or NULL. */
     struct multishard *alone;
     uint32_t alone_passes;
-    uint64_t posted;       /* Mask of the workers that were posted to and must be woken. */
-    struct buf joined;     /* Scratch buffer for merging the parts of a reply. */
+    /* Mask of the workers that must be woken because this worker has added to their `posts`. */
+    uint64_t posted;
+    struct buf joined;     /* Scratch buffer for merging the shards' answers into one reply. */
     struct conn *gathered; /* Connections with optimistic reads to validate (dispatch/gather.c). */
     uint64_t gathers, redone; /* Optimistic reads started, and those retried as transactions. */
     struct open_key *keys[MULTISHARD_KEY_CHAINS];
-    _Alignas(64) struct inbox posts; /* Posts (struct tx_part) from any worker. */
+    /* Messages from any worker that tell a transaction's share on this shard (struct tx_part) to
+     * run or to cancel. */
+    _Alignas(64) struct inbox posts;
 };
 
 /* The run tokens that a worker has taken for one command (dispatch/hold.h). */
@@ -125,10 +130,11 @@ struct hold {
 
 /* State of the script that a worker is running (dispatch/script.c). */
 struct script_work {
-    /* It has the node-wide right to roam, that is, to wait for shards in mid-script. */
+    /* The script has the node-wide right to roam, that is, to wait for more shards while it
+     * runs. */
     bool has_right;
-    bool widened; /* It began on one shard and has since taken others. */
-    bool again;   /* It was aborted before any effect and must run again. */
+    bool widened; /* The script began on one shard and has since taken others. */
+    bool again;   /* The script was aborted before any effect and must run again. */
     /* Statistics, which other threads read with stat_get(). */
     uint64_t restarts, right_ticks;
     uint64_t since_ticks;
@@ -153,14 +159,16 @@ struct worker {
     uint64_t borrowed;
     uint64_t borrowed_ticks; /* clock_ticks() when we borrowed the first of those shards. */
     uint64_t borrows;        /* Tokens borrowed so far. Other threads read it with stat_get(). */
-    /* Transaction rounds that were refused. Other threads read it with stat_get(). */
+    /* Number of times that a shard refused a transaction's key locks, so that it had to try
+     * again. Other threads read it with stat_get(). */
     uint64_t refused;
     bool owes_publish;  /* There are answers or pushes that have not been published. */
     bool pushes_behind; /* Undelivered pushes exceed PUSH_AHEAD_BYTES, so writes wait (push.h). */
     /* Backpressure after a transaction left another shard's WAL lagging: writes wait until
      * replies up to this position of our own WAL may leave. 0 if no transaction did. */
     uint64_t behind_lsn;
-    /* Requests of all its connections that other shards sent back (dispatch/answer.c). */
+    /* Number of requests of this worker's connections that other shards sent back without
+     * running them (dispatch/answer.c). */
     uint32_t returned;
     void *part[PARTS_COUNT];                /* Per-worker state of the modules (part.h). */
     struct conn **conns;                    /* Connections by conn.index. Free entries are NULL. */
@@ -179,8 +187,8 @@ struct worker {
     struct conn *room, **room_tail; /* Connections with CONN_WAIT_ROOM, longest wait first. */
     /* The point in `room` after the connections that made no progress in this iteration. */
     struct conn **room_front;
-    /* Masks of the shards whose mailboxes connections wait for: with a plain request, and with a
-     * transaction. */
+    /* Masks of the shards in whose mailboxes connections wait for space: for a plain request,
+     * and for a transaction. */
     uint64_t room_shards, room_txns;
     bool room_log; /* Some connection waits for the WAL to catch up. */
     struct queued *batch;
@@ -242,8 +250,8 @@ static inline void worker_note_call(struct worker *w, const struct request *rq, 
 /* The clock is read once per loop iteration. Call this after slow work, so that later commands
  * see the current time. */
 void worker_read_clocks(struct worker *w);
-/* Call it when shard.ticks > due_ticks. Rereads stale clocks and returns shards borrowed for too
- * long. */
+/* Rereads stale clocks and gives back shards that were borrowed for too long. Call it when
+ * shard.ticks > due_ticks. */
 void worker_see_to_due(struct worker *w);
 static inline void worker_due_by(struct worker *w, uint64_t ticks)
 {

@@ -10,7 +10,7 @@
 struct worker_start {
     struct worker *worker;
     pthread_barrier_t *made, *checked;
-    /* The main thread sets it between the two barriers. False ends the worker's thread. */
+    /* The main thread sets *go between the two thread barriers. False ends the worker's thread. */
     const bool *go;
     bool ok;
 };
@@ -25,13 +25,14 @@ bool worker__open_log(struct worker *w);
 void worker__begin_log(struct worker *w, int dir_fd);
 /* Like worker_policy_changed(), but with an explicit fsync policy instead of the setting. */
 void worker__set_policy(struct worker *w, enum journal_fsync fsync);
-/* Call it when more of w's WAL is written or synced. Releases the replies that waited for that. */
+/* Releases the replies that waited for w's WAL. Call it when more of the WAL is written or
+ * synced. */
 void worker__log_moved(struct worker *w);
 /* Turns all replies and answers that wait for w's WAL into OUTCOME_UNKNOWN errors. Call it when
  * the WAL will not become durable, or when the node cannot wait for it. */
 void worker__fail_gated(struct worker *w);
-/* Handles a permanent WAL failure: calls worker__fail_gated() and stops gating. Reads then
- * answer from memory, which INFO reports as newer than the disk. */
+/* Handles a permanent WAL failure: calls worker__fail_gated() and turns off commit waits. Reads
+ * then answer from memory, which INFO reports as newer than the disk. */
 void worker__give_up_gates(struct worker *w);
 
 /* Starts accepting on worker 0, which assigns connections round robin. On failure it logs why

@@ -13,7 +13,7 @@ struct for_conn;
 struct request;
 struct worker;
 
-/* ---- authentication */
+/* ---- Authenticating a connection */
 
 /* Sets the user of a new connection, or of one after RESET. */
 void acl_begin_session(struct session *s);
@@ -39,7 +39,7 @@ const char *acl_user_name(uint16_t user);
 void acl_digest(uint16_t user, char *text_out);
 bool acl_find_user(struct bytes name, uint16_t *user_out);
 
-/* ---- permission checks */
+/* ---- Checking a user's permissions */
 
 enum acl_denied {
     ACL_OK,
@@ -107,7 +107,7 @@ void acl_remove_user(struct bytes name);
 void acl_each_admin_password(void (*told)(void *ctx, struct bytes hash), void *ctx);
 extern _Atomic uint32_t acl_file_uses; /* Counts the uses of aclfile by ACL SAVE and ACL LOAD. */
 
-/* ---- startup and settings */
+/* ---- Loading the users at startup, and the ACL settings */
 
 struct acl_opts {
     char file[256]; /* The setting aclfile; empty if the users are in the configuration. */

@@ -19,8 +19,9 @@
 struct review {
     /* The connection that made the change, which gets its reply before it is closed. */
     uint64_t asker;
-    int64_t reply;                          /* The integer reply, or -1 for OK. */
-    bool (*is_asker)(const struct conn *c); /* If set, it is used instead of `asker`. */
+    int64_t reply; /* The integer reply, or -1 for OK. */
+    /* If set, this function identifies that connection instead of `asker`. */
+    bool (*is_asker)(const struct conn *c);
 };
 
 /* Unblocks the connection with an error if its blocked request is no longer allowed. */

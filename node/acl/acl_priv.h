@@ -82,7 +82,7 @@ void rights__set_all_databases(struct acl_rights *r, bool allow);
 const char *rights__apply_databases(struct acl_rights *r, struct bytes list);
 void rights__print_databases(const struct acl_rights *r, struct buf *out);
 
-/* ---- user.c */
+/* ---- One user and its rules (user.c) */
 
 /* The limit on a user's rules, including those of its selectors. It bounds the cost of checking
  * a request and of adding a rule, both of which scan the rules. It also limits the words on a
@@ -94,9 +94,9 @@ void rights__print_databases(const struct acl_rights *r, struct buf *out);
 struct acl_user {
     uint16_t id;
     bool on, no_password, skip_sanitize;
-    /* When its rights or its workspace last changed, by the wall clock. */
+    /* When the user's rights or workspace last changed, by the wall clock. */
     int64_t rights_changed_ms;
-    struct scope workspace; /* The workspace that its connections are bound to, if any. */
+    struct scope workspace; /* The workspace that the user's connections are bound to, if any. */
     struct buf passwords;   /* A list of password hashes in hex. */
     struct acl_rights rights;
     size_t name_len;
@@ -145,7 +145,7 @@ bool acl__put(struct acl_user *u);
 bool acl__remove(struct bytes name);
 void acl__replace(struct acl_users *with); /* Takes over the users in `with`. */
 
-/* ---- file.c */
+/* ---- Loading users from aclfile and the configuration (file.c) */
 
 #define ACL_NO_FILE                                                                                \
     "This Redis instance is not configured to use an ACL file. You may want to specify users "     \
@@ -158,7 +158,7 @@ bool acl__read_file(struct acl_users *out, struct buf *why);
 void acl__complete(struct acl_users *all);
 bool acl__write_file(struct buf *why);
 
-/* ---- log.c */
+/* ---- The log of denials (log.c) */
 
 struct reply;
 void acl__reply_log(struct reply *r, int64_t count_max);

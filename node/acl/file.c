@@ -69,7 +69,7 @@ void acl_password_changed(void)
     (void)acl__put(u);
 }
 
-/* ---- lines */
+/* ---- Parsing the "user" lines of the configuration */
 
 /* Adds a user from the words after "user". On false, *why has the error. */
 static bool take_user(struct acl_users *to, const struct bytes *words, uint32_t n,
@@ -143,7 +143,7 @@ void acl_judge_lines(struct buf *reasons)
     buf_free(&why);
 }
 
-/* ---- aclfile */
+/* ---- Reading and writing aclfile */
 
 static bool is_space(uint8_t c)
 {
@@ -229,7 +229,7 @@ bool acl__write_file(struct buf *why)
     return ok;
 }
 
-/* ---- startup */
+/* ---- Loading the users at startup */
 
 /* Makes the path of aclfile absolute, because other threads write the file and sync its
  * directory. Returns false if the path is too long. */

@@ -52,7 +52,7 @@ uint32_t rights__count(const struct acl_rights *r)
     return n;
 }
 
-/* ---- commands */
+/* ---- Rules about commands */
 
 static bool has_bit(const struct acl_rights *r, uint32_t id)
 {
@@ -160,7 +160,7 @@ static const char *apply_command(struct acl_rights *r, struct bytes rule)
     return error;
 }
 
-/* ---- keys and channels */
+/* ---- Rules about keys and channels */
 
 static bool has_spaces(struct bytes text)
 {
@@ -218,7 +218,7 @@ static const char *apply_channel(struct acl_rights *r, struct bytes rule)
     return NULL;
 }
 
-/* ---- rules */
+/* ---- Applying any one rule */
 
 const char *rights__apply(struct acl_rights *r, struct bytes rule)
 {
@@ -261,7 +261,7 @@ const char *rights__apply(struct acl_rights *r, struct bytes rule)
     }
 }
 
-/* ---- checks */
+/* ---- Checking a request against the rights */
 
 /* "%RW~*" also allows all keys, but unlike "~*" it does not set all_keys, so further patterns
  * may be added. */

@@ -62,7 +62,7 @@ struct acl_user *user__copy(const struct acl_user *from)
     return u;
 }
 
-/* ---- passwords */
+/* ---- A user's passwords */
 
 static bool is_hash(struct bytes text)
 {
@@ -120,7 +120,7 @@ bool user__may_log_in_by_hash(const struct acl_user *u, const char *sum)
     return same && u->on;
 }
 
-/* ---- rules */
+/* ---- Applying rules to a user */
 
 /* Adds a selector, such as "(~key +get)", whose words are rules for rights__apply(). */
 static const char *apply_selector(struct acl_user *u, struct bytes rule)
@@ -240,7 +240,7 @@ bool user__apply_all(struct acl_user *u, const struct bytes *words, uint32_t n, 
     return why_out->len == said;
 }
 
-/* ---- printing */
+/* ---- Printing a user as rules */
 
 void user__print_own(const struct acl_user *u, struct buf *out)
 {

@@ -173,7 +173,7 @@ bool acl_find_user(struct bytes name, uint16_t *user_out)
     return u != NULL;
 }
 
-/* ---- sessions */
+/* ---- Logging a session in */
 
 bool acl_default_is_open(void)
 {

@@ -160,7 +160,7 @@ bool client_filter_takes(const struct client_filter *f, const struct conn *c)
     return holds_side(f, IS, c) && holds_side(f, IS_NOT, c);
 }
 
-/* ---- parsing one condition. On an error each function replies and returns false. */
+/* ---- Parsing one condition. On an error each function replies and returns false. */
 
 static int shown(struct bytes text)
 {

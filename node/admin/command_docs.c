@@ -43,7 +43,7 @@ static void reply_history(struct reply *r, const char *history)
     }
 }
 
-/* ---- arguments */
+/* ---- Writing a command's arguments */
 
 static void reply_arg_flags(struct reply *r, const struct syntax_arg *a)
 {
@@ -93,7 +93,7 @@ static void reply_args(struct writer *w, const struct syntax_arg *parent)
         reply_arg(w, parent->children[i]);
 }
 
-/* ---- commands */
+/* ---- Writing a command's entry */
 
 /* Returns the command's argument tree, or NULL if it has no arguments or its syntax cannot be
  * parsed. tests/compat/test_command.py checks that every syntax can be. */

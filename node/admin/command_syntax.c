@@ -26,7 +26,7 @@ struct parser {
     uint32_t depth;
 };
 
-/* ---- words */
+/* ---- Classifying and reading words */
 
 struct word_type {
     const char *name;
@@ -136,7 +136,7 @@ static struct bytes take_word(struct parser *p)
     return word;
 }
 
-/* ---- building */
+/* ---- Building the argument tree */
 
 static struct syntax_arg *new_arg(struct parser *p, enum syntax_type type, struct bytes name)
 {
@@ -258,7 +258,7 @@ static bool repeat_last(struct parser *p, struct list *l, const struct list *aga
     return true;
 }
 
-/* ---- the grammar */
+/* ---- Parsing sequences, choices and optional items */
 
 static void parse_sequence(struct parser *p, struct list *l);
 

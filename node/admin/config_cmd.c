@@ -315,7 +315,7 @@ static void relisten(struct call *c)
     worker_everywhere(c, relisten_part, relisten_join, r);
 }
 
-/* ---- SET */
+/* ---- CONFIG SET itself */
 
 static bool changes(struct call *c, bool (*is_kind)(const struct directive *d))
 {

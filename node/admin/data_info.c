@@ -1,4 +1,4 @@
-/* node/admin/data_info.c: the parts of INFO about memory and keys. The calling thread reads the
+/* node/admin/data_info.c: the INFO fields about memory and keys. The calling thread reads the
  * figures of all shards in place. */
 #include <stdio.h>
 

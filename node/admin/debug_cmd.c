@@ -179,7 +179,7 @@ static void run_protocol(struct call *c)
                 "string|integer|double|bignum|null|array|set|map|attrib|push|verbatim|true|false");
 }
 
-/* ---- switches */
+/* ---- Subcommands that switch a behaviour on or off */
 
 static void set_switch(struct call *c, atomic_bool *to)
 {

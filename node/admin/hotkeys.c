@@ -67,7 +67,7 @@ static struct hotkeys *hotkeys_of(const struct worker *w)
     return part_state(w, hotkeys);
 }
 
-/* ---- collecting */
+/* ---- Recording the cost of commands by key */
 
 static void replace(struct candidate *c, struct bytes name, uint64_t hash, uint64_t weight)
 {

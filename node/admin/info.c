@@ -1,5 +1,5 @@
 /* node/admin/info.c: INFO, on the connection's worker. It sums the counters of all shards in
- * place, without pausing them, and then calls the parts of the requested sections. */
+ * place, without pausing them, and then calls the functions that write the requested sections. */
 #include "node/admin/info.h"
 
 #include "node/commands.h"
@@ -58,7 +58,7 @@ static void sum_up(struct info_sums *t)
     }
 }
 
-/* ---- sections */
+/* ---- Selecting and writing the sections */
 
 static const struct part {
     const char *section;

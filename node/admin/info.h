@@ -14,7 +14,8 @@ struct info_sums {
     struct shard_log_stats log;
 };
 
-/* A part runs on the connection's worker, or outside any worker for the metrics. */
+/* Writes some lines of an INFO section. It runs on the connection's worker, or outside any
+ * worker for the metrics. */
 typedef void info_part(struct info_writer *w, const struct info_sums *t);
 #define X(section, by_default, part) info_part part;
 #include "node/admin/sections.def"

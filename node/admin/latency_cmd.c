@@ -131,7 +131,7 @@ static void run_histogram(struct call *c)
     worker_everywhere(c, histogram_part, histogram_join, wanted);
 }
 
-/* ---- INFO */
+/* ---- INFO latencystats */
 
 void latencystats_info(struct info_writer *w, const struct info_sums *t)
 {

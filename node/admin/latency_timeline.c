@@ -1,6 +1,8 @@
-/* node/admin/latency_timeline.c: throughput, errors and latency of the last six hours, for LATENCY TIMELINE and for gossip.
- * Every five seconds worker 0 adds up the counters and histograms that the shards keep anyway, and stores how much they have
- * grown. Any thread may read the samples. Intervals end at multiples of five seconds, so those of several nodes line up. */
+/* node/admin/latency_timeline.c: throughput, errors and latency of the last six hours, for
+ * LATENCY TIMELINE and for gossip. Every five seconds worker 0 adds up the counters and
+ * histograms that the shards keep anyway, and stores how much they have grown. Any thread may
+ * read the samples. Intervals end at multiples of five seconds, so those of several nodes line
+ * up. */
 #include "node/admin/latency_timeline.h"
 
 #include "node/commands.h"
@@ -21,7 +23,8 @@ static struct {
     struct stat_histogram latency;
 } before;
 
-/* Administration, and whatever runs without the data, is left out, except DEBUG. Otherwise an idle node would show the latency of being watched. */
+/* True for commands that the timeline leaves out: administrative ones and those that run without
+ * the data, except DEBUG. Otherwise an idle node would show the latency of its monitoring tools. */
 static bool is_monitoring(const struct cmd_spec *spec)
 {
     return (spec->flags & (CMD_ADMIN | CMD_LOADING | CMD_STALE)) != 0 &&
@@ -45,7 +48,8 @@ static void measure_latency(struct timeline_sample *out)
     struct stat_histogram grown = {.max_ns = now.max_ns};
     bool was_reset = now.count < before.latency.count;
     for (uint32_t i = 0; i < STAT_BUCKETS; i++) {
-        uint32_t more = now.bucket[i] - before.latency.bucket[i]; /* Buckets wrap around. */
+        /* The buckets' counters may wrap around. */
+        uint32_t more = now.bucket[i] - before.latency.bucket[i];
         grown.bucket[i] = was_reset || more > INT32_MAX ? now.bucket[i] : more;
         grown.count += grown.bucket[i];
     }
@@ -55,7 +59,7 @@ static void measure_latency(struct timeline_sample *out)
     out->max_ns = stat_percentile(&grown, 100);
 }
 
-/* CONFIG RESETSTAT sets a counter back to 0. */
+/* Returns how much a counter has grown, allowing for CONFIG RESETSTAT, which sets it back to 0. */
 static uint64_t growth(uint64_t *was, uint64_t now)
 {
     uint64_t more = now >= *was ? now - *was : now;

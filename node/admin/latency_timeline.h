@@ -10,9 +10,9 @@ struct worker;
 
 struct timeline_sample {
     uint64_t time_ms, length_ms;     /* The end of the interval, and how long it really was. */
-    uint64_t commands, errors;       /* Commands and error replies within it. */
+    uint64_t commands, errors;       /* Commands and error replies in the interval. */
     uint64_t p50_ns, p99_ns, max_ns; /* 0 if no command was measured. */
-    uint64_t memory, keys;           /* At its end. */
+    uint64_t memory, keys;           /* Memory use and key count at the interval's end. */
 };
 
 /* Every worker calls this once a second. */

@@ -77,7 +77,7 @@ void memory_account_read(struct memory_account *out)
         out->kinds[i].bytes = take(&left, out->kinds[i].bytes);
 }
 
-/* ---- the limits */
+/* ---- Watching the memory limits that the kernel imposes */
 
 /* Converts the process's limit into one on resident memory. If it is an address-space limit,
  * stacks and mappings that are never resident use up part of it. */

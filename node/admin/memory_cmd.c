@@ -246,7 +246,7 @@ static void run_doctor(struct call *c)
     buf_free(&text);
 }
 
-/* ---- the allocator */
+/* ---- Subcommands about the allocator */
 
 static void take_text(void *ctx, const char *text)
 {

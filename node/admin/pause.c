@@ -180,7 +180,7 @@ void pause_end(struct call *c)
     worker_everywhere(c, look_part, everywhere_reply_ok, NULL);
 }
 
-/* ---- the worker hooks */
+/* ---- Hooks that the worker calls (node/part.h) */
 
 static bool open_part(struct worker *w)
 {

@@ -7,7 +7,8 @@
 #include "node/worker.h"
 
 bool pause_on(void); /* Returns true during any pause. Any thread may call it. */
-/* On false, the connection waits and its request is dispatched again later. */
+/* The admission step of a pause. If it returns false, the connection waits and its request is
+ * dispatched again later. */
 admit_step pause_admits;
 void pause_run(struct call *c); /* The handler of CLIENT PAUSE. */
 void pause_end(struct call *c); /* The handler of CLIENT UNPAUSE. */

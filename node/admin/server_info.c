@@ -1,5 +1,5 @@
-/* node/admin/server_info.c: the parts of INFO about the process, its threads and its clients.
- * The calling thread reads the figures of all workers in place. */
+/* node/admin/server_info.c: the INFO fields about the process, its threads and its clients. The
+ * calling thread reads the figures of all workers in place. */
 #include <stdio.h>
 #include <sys/resource.h>
 #include <sys/utsname.h>
@@ -116,7 +116,7 @@ void shards_info(struct info_writer *w, const struct info_sums *t)
     }
 }
 
-/* ---- clients */
+/* ---- The fields about clients */
 
 void clients_info(struct info_writer *w, const struct info_sums *t)
 {

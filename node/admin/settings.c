@@ -6,7 +6,8 @@
 #include "node/config/rows.h"
 #include "shard/base/num.h"
 
-/* The limit per shard. CONFIG GET shows a larger value as given, but it is treated as this. */
+/* The most slow-log entries per shard. CONFIG GET shows a larger setting as given, but this
+ * limit still applies. */
 #define SLOWLOG_LEN_MAX (1u << 20)
 
 static void apply_slowlog_len(void)

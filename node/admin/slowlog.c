@@ -40,7 +40,7 @@ static struct slowlog *log_of(const struct worker *w)
     return part_state(w, slowlog);
 }
 
-/* ---- recording */
+/* ---- Recording notable commands */
 
 static void drop_oldest(struct entries *log)
 {
@@ -286,7 +286,7 @@ const struct worker_part slowlog_part = {.state_bytes = sizeof(struct slowlog),
                                          .pass_begin = take_notes,
                                          .close = close_part};
 
-/* ---- for SLOWLOG and COMMANDLOG */
+/* ---- Reading and resetting the logs, for SLOWLOG and COMMANDLOG */
 
 void slowlog_copy(const struct worker *w, enum slowlog_kind kind, uint64_t count_max,
                   struct buf *out)

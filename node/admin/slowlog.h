@@ -21,7 +21,7 @@ typedef void slowlog_listener(struct shard *s, const struct request *rq, uint64_
 void slowlog_tell_from(uint64_t ns, slowlog_listener *listener);
 void slowlog_apply(void); /* Call after changing `from` or the latency monitor's threshold. */
 
-/* ---- for slowlog_cmd.c, on the thread of worker w */
+/* ---- Functions for slowlog_cmd.c. Call them on the thread of worker w. */
 
 struct slowlog_head { /* Precedes the RESP bytes of each entry that slowlog_copy() appends. */
     uint64_t id;

@@ -1,4 +1,5 @@
-/* node/admin/spans.c: the queue of spans, and the thread that posts them to an OpenTelemetry collector. See spans.h. */
+/* node/admin/spans.c: the queue of spans, which workers fill, and the thread that posts them to
+ * an OpenTelemetry collector. See spans.h. */
 #include "node/admin/spans.h"
 
 #include <ctype.h>
@@ -28,8 +29,8 @@
 
 struct spans_opts spans_opts;
 
-/* A ring. Workers append under the lock. The exporter reads the oldest spans without it, because their places are not reused
- * until it advances `head`. */
+/* The queue of spans, a ring buffer. Workers append under the lock. The exporter reads the
+ * oldest spans without the lock, because their places are not reused until it advances `head`. */
 static struct {
     pthread_mutex_t lock;
     pthread_cond_t wake;
@@ -61,7 +62,7 @@ void spans_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "otel_spans_queued", queued);
 }
 
-/* ---- settings */
+/* ---- Parsing otel-endpoint and otel-headers */
 
 struct endpoint {
     bool tls;
@@ -149,7 +150,8 @@ static void add_client(struct buf *out, const struct span *s)
     add_text(out, "moon.client.name", bytes_of(s->client_name));
 }
 
-/* The ids follow from `salt` and the entry's id, so a batch that is sent twice has the same ones. */
+/* The span's ids follow from `salt` and the slow-log entry's id, so a batch that is sent twice
+ * has the same ids. */
 static void add_span(struct buf *out, const struct span *s, uint64_t salt)
 {
     char name[64] = "", db[NUM_I64_TEXT_MAX];
@@ -192,7 +194,7 @@ static void write_body(struct buf *out, uint64_t first, uint64_t count, uint64_t
     end_array(out, "}]}]}");
 }
 
-/* ---- HTTP */
+/* ---- Posting a batch over HTTP */
 
 static void write_request(struct buf *out, const struct endpoint *e, struct bytes body)
 {
@@ -224,7 +226,8 @@ static bool secure(struct link *l, const struct endpoint *e, char why[static WHY
     return ok;
 }
 
-/* Only the status is read, as in "HTTP/1.1 200". Returns 0 if none came. */
+/* Returns the status of a response such as "HTTP/1.1 200", or 0 if none came. The rest is not
+ * read. */
 static uint64_t read_status(struct link *l)
 {
     uint64_t status;
@@ -261,10 +264,11 @@ struct exporter {
     struct endpoint endpoint;
     uint64_t salt;
     int64_t pause_ms;
-    bool failing; /* Only changes of this are logged. */
+    bool failing; /* Exports are failing. Only changes of this state are logged. */
 };
 
-/* OTLP asks for a retry after a lost connection and after these statuses. Any other refusal drops the batch. */
+/* OTLP asks for a retry after a lost connection and after these statuses. Any other refusal
+ * drops the batch. */
 static bool is_retried(uint64_t status)
 {
     return status == 0 || status == 429 || (status >= 502 && status <= 504);
@@ -296,8 +300,8 @@ static void export_batch(struct exporter *x, uint64_t first, uint64_t count)
     pthread_mutex_unlock(&queue.lock);
 }
 
-/* Sleeps, then returns how many spans wait, or -1 if the node stops. Workers never wake this thread: that would cost them a
- * system call. */
+/* Sleeps, then returns how many spans wait, or -1 if the node stops. Workers never wake this
+ * thread: that would cost them a system call. */
 static int64_t pause_and_count(int64_t ms)
 {
     uint64_t until_ns = clock_mono_ns(&clock_real) + (uint64_t)ms * 1000000;

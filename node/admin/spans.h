@@ -1,6 +1,7 @@
-/* node/admin/spans.h: exports the entries of the slow log as OpenTelemetry spans, by OTLP over HTTP with JSON. Workers copy each
- * entry into a bounded queue, and drop it if the queue is full. One exporter thread sends batches, so a slow or absent collector
- * never delays a request. Nothing runs unless otel-endpoint is set. */
+/* node/admin/spans.h: exports the entries of the slow log as OpenTelemetry spans, by OTLP over
+ * HTTP with JSON. Workers copy each entry into a bounded queue, and drop it if the queue is
+ * full. One exporter thread sends batches, so a slow or absent collector never delays a request.
+ * Nothing runs unless otel-endpoint is set. */
 #ifndef MOON_NODE_ADMIN_SPANS_H
 #define MOON_NODE_ADMIN_SPANS_H
 

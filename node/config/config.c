@@ -318,8 +318,8 @@ bool config__is_value(const struct directive *d, struct bytes text)
     return same;
 }
 
-/* This is false while settings are being loaded. Hooks do not run then, because they may depend
- * on other settings. */
+/* False while settings are being loaded. Hooks do not run then, because they may depend on other
+ * settings. */
 static bool started;
 
 void config__start(void)
@@ -346,7 +346,7 @@ bool config__set(const struct directive *d, struct bytes text, bool apply, const
     return true;
 }
 
-/* ---- value to text */
+/* ---- Converting a value to text */
 
 void config__print(const struct directive *d, struct buf *out)
 {

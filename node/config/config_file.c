@@ -182,7 +182,7 @@ bool config_replace_file(const char *path, struct bytes text)
     struct stat was;
     (void)snprintf(temp, sizeof temp, "%s.%d.tmp", path, (int)getpid());
     if (stat(path, &was) != 0) return false;
-    (void)unlink(temp); /* A process that died may have left it. */
+    (void)unlink(temp); /* An earlier process may have died and left the temporary file. */
     int fd = open(temp, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0600);
     if (fd < 0) return false;
     bool ok = fill_temp(fd, text, &was) && rename(temp, path) == 0;

@@ -5,14 +5,15 @@
 
 #include "node/config/rows.h"
 
-/* The subjects, terminated by NULL. config__table has all their directives in the same order. */
+/* The subjects (groups of settings, see rows.h), terminated by NULL. config__table has all their
+ * directives in the same order. */
 extern const struct config_subject *const config__subjects[];
 /* Returns the subject whose line_word is `word`, or NULL. */
 const struct config_subject *config__subject_of_line(struct bytes word);
 extern const struct directive *config__table;
 extern uint32_t config__count;
-void config__list(void); /* Prints the table, from which the manual is generated. */
-void config__join(void); /* Builds config__table. It must be called first. */
+void config__list(void); /* Prints the table of directives, from which the manual is generated. */
+void config__join(void); /* Builds config__table. Call it before any other function here. */
 
 /* Validates `text` and, with `apply`, makes it the value. On failure *error_out gives the reason
  * in Redis's words; it is valid until the next call. */
@@ -28,7 +29,7 @@ bool config__is_preset(const struct directive *d);
 /* Calls the `applied` hook of every directive. The hooks are held back until this call. */
 void config__start(void);
 
-/* ---- words.c */
+/* ---- Splitting lines into words (words.c) */
 
 /* Splits text into words by Redis's quoting rules: double quotes with escapes, and single
  * quotes. Returns -1 if quotes do not match or there are more than words_max. The words point
@@ -73,7 +74,7 @@ struct bytes config__warnings(void);
 /* Daemonizes the process if the settings ask for it (process.c). */
 void config__settle_background(void);
 
-/* ---- config_file.c */
+/* ---- Rewriting the configuration file (config_file.c) */
 
 /* Tells CONFIG REWRITE that it may keep the lines of d unchanged as long as d's value is `text`.
  * With an empty text, a line is kept only if it states the value itself. */

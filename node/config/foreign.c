@@ -1,5 +1,6 @@
 /* node/config/foreign.c: settings of the original Moon, written in Rust. They are accepted with
- * a warning so that its files and command lines work, but have no effect. */
+ * a warning so that its files and command lines work, but have no effect. They are parsed at
+ * startup and by CONFIG SET. */
 #include "node/config/rows.h"
 
 #define FOREIGN TOLD("it describes the storage of another server")

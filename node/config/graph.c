@@ -1,4 +1,4 @@
-/* node/config/graph.c: the settings of graphs. */
+/* node/config/graph.c: the settings of graphs. They are parsed at startup and by CONFIG SET. */
 #include "engines/graph/graph.h"
 #include "node/config/rows.h"
 

@@ -1,4 +1,4 @@
-/* node/config/hll.c: the settings of HyperLogLogs. */
+/* node/config/hll.c: the settings of HyperLogLogs. They are parsed at startup and by CONFIG SET. */
 #include "node/config/rows.h"
 #include "node/node.h"
 

@@ -1,4 +1,5 @@
-/* node/config/log.c: the settings of the server log. */
+/* node/config/log.c: the settings of the server log. They are parsed at startup and by CONFIG
+ * SET. */
 #include "node/config/rows.h"
 
 NAMES(level_names, {"debug", LOG_DEBUG}, {"verbose", LOG_VERBOSE}, {"notice", LOG_NOTICE},

@@ -325,7 +325,7 @@ static void tell_lookalike(const struct given *g)
                      (const char *)g->said.data, what);
 }
 
-/* Warns that a setting has no effect. Only the last line of a directive does so. */
+/* Warns that a setting has no effect. Only the last line of a directive causes a warning. */
 static void tell_no_effect(const struct given *g)
 {
     if (g->d->mode != MODE_KEPT || config__is_preset(g->d)) return;

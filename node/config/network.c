@@ -1,4 +1,5 @@
-/* node/config/network.c: the settings of listeners and connections. */
+/* node/config/network.c: the settings of listeners and connections. They are parsed at startup
+ * and by CONFIG SET. */
 #include <grp.h>
 #include <stdio.h>
 #include <sys/resource.h>
@@ -8,7 +9,7 @@
 #include "node/node.h"
 #include "shard/base/num.h"
 
-/* ---- addresses */
+/* ---- Parsing and printing lists of addresses */
 
 bool config__parse_addresses(struct bytes text, bool apply, char (*at)[64], uint32_t *count,
                              const char **error_out)
@@ -115,7 +116,8 @@ static bool check_live_maxclients(struct bytes text, const char **error_out)
 {
     static char error_text[128];
     uint64_t want;
-    if (!num_parse_u64(text, &want)) return true; /* The check of the type reports this error. */
+    /* The general check for the setting's type reports this error. */
+    if (!num_parse_u64(text, &want)) return true;
     uint32_t fits = config_fit_clients((uint32_t)want);
     if (fits >= want) return true;
     (void)snprintf(error_text, sizeof error_text,

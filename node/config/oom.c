@@ -1,5 +1,6 @@
 /* node/config/oom.c: the settings of the kernel's oom_score_adj, which decides which process is
- * killed first when the machine runs out of memory. */
+ * killed first when the machine runs out of memory. They are parsed at startup and by CONFIG
+ * SET. */
 #include <stdio.h>
 
 #include "node/config/rows.h"
@@ -66,7 +67,7 @@ static bool check_live_how(struct bytes text, const char **error_out)
 {
     for (const struct config_name *n = how_names; n->name != NULL; n++)
         if (bytes_is(text, n->name)) return may_have(n->value, scores[0], error_out);
-    return true; /* The check of the type reports this error. */
+    return true; /* The general check for the setting's type reports this error. */
 }
 
 static bool read_scores(struct bytes text, int64_t out[3], const char **error_out)

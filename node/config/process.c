@@ -1,5 +1,5 @@
 /* node/config/process.c: the settings of the process: how it starts and stops, and which risky
- * commands it allows. */
+ * commands it allows. They are parsed at startup and by CONFIG SET. */
 #include <stdlib.h>
 #include <unistd.h>
 
@@ -21,8 +21,8 @@ static bool is_supervised(void)
     return upstart || (supervised & BY_SYSTEMD && getenv("NOTIFY_SOCKET") != NULL);
 }
 
-/* Like redis-server, Moon does not daemonize under a supervisor. It does not as process 1
- * either, because the parent's exit would end the container. */
+/* Like redis-server, Moon does not daemonize under a supervisor. Nor does it daemonize as
+ * process 1, because the parent's exit would end the container. */
 void config__settle_background(void)
 {
     if (!config.daemonize || is_supervised()) return;

@@ -20,9 +20,9 @@ enum config_type {
 enum config_mode {
     /* Like MODE_KEPT but without a warning, for settings whose effect nobody would miss. */
     MODE_SILENT,
-    MODE_LIVE,    /* CONFIG SET takes effect. */
-    MODE_START,   /* It is read at the start only, and CONFIG SET refuses to change it. */
-    MODE_KEPT,    /* It is stored and shown but has no effect. Giving it causes one warning. */
+    MODE_LIVE,  /* CONFIG SET takes effect. */
+    MODE_START, /* The setting is read only at startup, and CONFIG SET refuses to change it. */
+    MODE_KEPT, /* The setting is stored and shown but has no effect. Using it causes one warning. */
     MODE_REFUSED, /* Any value but the default is refused with a reason. */
 };
 struct config_name {
@@ -63,15 +63,16 @@ struct directive {
     /* The target is a uint32_t, although larger numbers are accepted. They count as UINT32_MAX
      * and are shown as they were given. */
     bool wide;
-    bool shared;         /* In a cluster, CONFIG SET sets it on all nodes (node/catalog). */
-    bool sensitive;      /* The value is hidden from logs and messages. */
-    bool hidden;         /* CONFIG GET shows it only when asked for its exact name. */
-    bool listens;        /* A change reopens the listeners. */
+    bool shared;    /* In a cluster, CONFIG SET changes the setting on all nodes (node/catalog). */
+    bool sensitive; /* The value is hidden from logs and messages. */
+    bool hidden;    /* CONFIG GET shows the setting only when asked for its exact name. */
+    bool listens;   /* A change reopens the listeners. */
     bool denied_loading; /* CONFIG SET answers LOADING while the data is being loaded. */
     bool repeats;        /* Several lines add up instead of replacing each other. */
-    bool several;        /* It takes several words, as CONFIG_LIST and `repeats` also do. */
-    bool or_none;        /* It may be given without a value. For a CONFIG_BOOL that means yes. */
-    const char *off;     /* Another spelling of the default. */
+    bool several;        /* The directive takes several words, as with CONFIG_LIST or `repeats`. */
+    /* The directive may be given without a value. For a CONFIG_BOOL that means yes. */
+    bool or_none;
+    const char *off; /* Another spelling of the default. */
 };
 /* The directives of one file. subjects.def lists all subjects. */
 struct config_subject {
@@ -92,7 +93,7 @@ struct config_subject {
 #include "node/config/subjects.def"
 #undef X
 
-/* ---- helpers for the hooks of directives */
+/* ---- Helpers for the callbacks of directives */
 
 /* Splits a value into words at spaces. Returns -1 if there are more than words_max. */
 int config__words(struct bytes text, struct bytes *words, int words_max);
@@ -108,7 +109,7 @@ void config__warn(const char *fmt, ...) PRINTF_LIKE(1, 2);
 /* Appends a reason to *why, on a new line if it already holds one. */
 void config__add_reason(struct buf *why, const char *where, const char *fmt, ...) PRINTF_LIKE(3, 4);
 
-/* ---- macros for rows */
+/* ---- Macros that write the rows of a table */
 
 /* Defines a subject from the file's array `rows`. Further arguments set the optional fields of
  * struct config_subject. */

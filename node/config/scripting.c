@@ -1,4 +1,5 @@
-/* node/config/scripting.c: the settings of scripts and functions. */
+/* node/config/scripting.c: the settings of scripts and functions. They are parsed at startup and
+ * by CONFIG SET. */
 #include "node/config/rows.h"
 #include "node/node.h"
 

@@ -1,4 +1,5 @@
-/* node/config/search.c: the settings of searches, named as in Redis 8. */
+/* node/config/search.c: the settings of searches, named as in Redis 8. They are parsed at
+ * startup and by CONFIG SET. */
 #include "engines/search/settings.h"
 #include "node/config/rows.h"
 

@@ -1,5 +1,5 @@
 /* node/config/shards.c: the settings of the shard threads: how many there are, how they wait for
- * I/O, and how they share work. */
+ * I/O, and how they share work. They are parsed at startup and by CONFIG SET. */
 #include "node/config/rows.h"
 
 NAMES(io_names, {"auto", IO_AUTO}, {"uring", IO_URING}, {"epoll", IO_EPOLL});

@@ -16,7 +16,7 @@
 #define INCLUDE_DEPTH_MAX 16
 #define FILE_BYTES_MAX (1u << 20)
 
-/* ---- files */
+/* ---- Reading configuration files */
 
 bool config__read_file(const char *path, struct buf *out)
 {
@@ -111,7 +111,7 @@ void config__take_text(struct bytes text, const char *path)
     take_text(text, path, &(struct place){.where = path, .source = FROM_FILE});
 }
 
-/* ---- environment */
+/* ---- Reading the MOON_* environment variables */
 
 /* Docker and Kubernetes set <SERVICE>_PORT=tcp://address:port in every container that can reach
  * a service. For a service named "moon" or "moon-tls" that looks like a setting, and must be
@@ -157,7 +157,7 @@ static void take_environment(void)
     }
 }
 
-/* ---- command line */
+/* ---- Reading the command line */
 
 static void print_help(void)
 {
@@ -213,8 +213,8 @@ static void take_main_file(struct bytes name)
     if (strcmp(path, "-") != 0) store_path(path, node.config_file, sizeof node.config_file);
 }
 
-/* Handles the options that are not directives. Returns false if the option must still be taken
- * as one. */
+/* Handles the options that are not directives. Returns false if the option must still be handled
+ * as a directive. */
 static bool take_own(struct arguments *a, const char *name)
 {
     struct bytes value = a->count > 1 ? a->words[1] : BYTES_LIT("");

@@ -1,4 +1,4 @@
-/* node/config/streams.c: the settings of streams. */
+/* node/config/streams.c: the settings of streams. They are parsed at startup and by CONFIG SET. */
 #include "node/config/rows.h"
 #include "shard/types/value.h"
 

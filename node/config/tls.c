@@ -1,4 +1,5 @@
-/* node/config/tls.c: the TLS settings for clients (node/secure.h) and for the cluster bus. */
+/* node/config/tls.c: the TLS settings for clients (node/secure.h) and for the cluster bus. They
+ * are parsed at startup and by CONFIG SET. */
 #include "node/config/tls.h"
 
 #include "node/config/rows.h"

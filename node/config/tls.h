@@ -7,11 +7,11 @@
 
 enum tls_user { TLS_USER_OFF, TLS_USER_CN, TLS_USER_URI };
 struct tls_opts {
-    /* These apply to clients and to the cluster bus. */
+    /* These settings apply to clients and to the cluster bus. */
     char cert[256], key[256], key_pass[256], client_cert[256], client_key[256],
         client_key_pass[256];
     char ca_file[256], ca_dir[256], ciphersuites[256];
-    /* These apply to clients only. */
+    /* These settings apply to clients only. */
     char protocols[64], ciphers[256], dh_params[256];
     uint32_t ask;  /* An enum tls_ask: whether clients must show a certificate. */
     uint32_t user; /* An enum tls_user: which part of a client's certificate names its user. */
@@ -20,17 +20,17 @@ struct tls_opts {
     /* A replica checks that its primary's certificate has this name. If it is empty, any name is
      * accepted. */
     char primary_name[256];
-    /* These apply to the cluster bus only. */
+    /* These settings apply to the cluster bus only. */
     /* cluster_given tells an explicit `tls-cluster no` from the default. */
     bool cluster, cluster_given;
     char cluster_name[256];
 };
 extern struct tls_opts tls_opts;
-/* This is set when a certificate or key setting changes. The cluster bus clears it on worker 0
+/* Set when a certificate or key setting changes. The cluster bus clears the flag on worker 0
  * when it reloads the files. */
 extern bool tls_files_changed;
 
-struct tls_files; /* It is defined in shard/rt/tls.h. */
+struct tls_files; /* Defined in shard/rt/tls.h. */
 struct tls_files tls_files_given(void);
 
 #endif

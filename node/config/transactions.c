@@ -1,4 +1,4 @@
-/* node/config/transactions.c: the settings of TXN. */
+/* node/config/transactions.c: the settings of TXN. They are parsed at startup and by CONFIG SET. */
 #include "engines/txn/draft.h"
 #include "node/config/rows.h"
 

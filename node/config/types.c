@@ -1,4 +1,5 @@
-/* node/config/types.c: the sizes at which values change their encoding. */
+/* node/config/types.c: the sizes at which values change their encoding. They are parsed at
+ * startup and by CONFIG SET. */
 #include "node/config/rows.h"
 #include "shard/types/value.h"
 

@@ -14,7 +14,7 @@
     "connection, otherwise you need to set this option in the configuration file, and then "       \
     "restart the server."
 
-/* ---- refusals */
+/* ---- Refusing a request */
 
 static void reply_unknown(struct conn *c, const struct request *rq)
 {
@@ -92,7 +92,7 @@ void dispatch_refuse(struct conn *c, const struct request *rq, const char *error
         dispatch__reply_error(c, error);
 }
 
-/* ---- the modules' steps */
+/* ---- Running the admission steps that the modules supply */
 
 const char *admit_call(const struct request *rq, bool wrote)
 {

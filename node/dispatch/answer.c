@@ -19,19 +19,19 @@
 #include "node/dispatch/multishard_priv.h"
 #include "node/push.h"
 
-/* Smaller answers are not counted, because the mailbox's credit already bounds them. */
+/* Smaller answers are not counted, because the limit on unanswered messages already bounds them. */
 #define COUNTED_BYTES_MIN 4096u
 #define AHEAD_BYTES (2u << 20)
 
 struct flow { /* Flow control for one connection of another worker. */
     uint64_t conn_id;
-    uint64_t sent;  /* Bytes of large answers sent to it. */
-    uint32_t round; /* The round whose requests are being sent back. */
+    uint64_t sent;  /* Bytes of large answers sent to the connection. */
+    uint32_t round; /* The msg_request.round of the requests that are being sent back. */
     bool over;
     bool gives_back; /* Requests of `round` are being sent back. */
 };
 
-/* ---- on the shard that ran the request */
+/* ---- Sending answers, on the shard that ran the request */
 
 void answer__push(struct worker *w, uint32_t to, const struct msg_answer *a, struct bytes wire)
 {
@@ -40,7 +40,7 @@ void answer__push(struct worker *w, uint32_t to, const struct msg_answer *a, str
     struct mailbox *box = w->peers[to].answers_out;
     size_t bytes = sizeof *a + (a->block == NULL ? wire.len : 0);
     struct msg_answer *m = mailbox_reserve(box, bytes);
-    assert(m != NULL); /* The request's credit guarantees space for its answer. */
+    assert(m != NULL); /* Flow control reserved space for the answer when the request was sent. */
     *m = *a;
     if (a->block == NULL && wire.len > 0) memcpy(m + 1, wire.data, wire.len);
     mailbox_push(box, bytes);
@@ -214,7 +214,7 @@ static bool fits_ring(const struct worker *w, uint32_t to, const struct msg_answ
 
 /* Tells the connection that its request has run. Under `appendfsync always` the answer waits for
  * the disk, but the connection's next request only has to wait for the run. If the ring has no
- * spare space for this message, it waits for the answer instead. */
+ * spare space for this message, the next request waits for the answer instead. */
 static void tell_ran(struct worker *w, const struct queued *q)
 {
     struct msg_answer a = {
@@ -333,7 +333,7 @@ void dispatch_fail_gated(struct worker *w)
     }
 }
 
-/* ---- on the connection's worker */
+/* ---- Receiving answers, on the connection's worker */
 
 void dispatch_drop_returned(struct returned *list)
 {

@@ -1,5 +1,5 @@
-/* Sends an engine's query, such as a search, to all shards. Each worker computes its part in
- * slices between loop iterations, and the connection's worker joins the parts. */
+/* Sends an engine's query, such as a search, to all shards. Each worker computes its shard's
+ * result in slices between loop iterations, and the connection's worker joins the results. */
 #include "node/dispatch/ask.h"
 
 #include "node/dispatch/dispatch.h"
@@ -32,7 +32,8 @@ struct question {
 
 struct questions {
     struct question *first; /* The queries in flight. */
-    /* The query whose join is running. A query that this join starts continues it in QUERY LIST. */
+    /* The query whose join is running. If the join starts another query, QUERY LIST shows both
+     * as one. */
     const struct question *joining;
 };
 
@@ -136,7 +137,7 @@ static bool must_repeat(const struct question *q, const struct call *c)
            strcmp(q->engine->name, "search") == 0;
 }
 
-/* Runs the engine's join. If the answers exceeded the memory budget, every part is replaced by
+/* Runs the engine's join. If the shards' answers exceeded the memory budget, each is replaced by
  * an error. */
 static void run_join(struct question *q, struct call *c, const struct bytes *parts, uint32_t count)
 {

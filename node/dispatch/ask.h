@@ -8,7 +8,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* Notes that several documents were committed. The caller still holds their shards. */
+/* Notes that a TXN committed several documents. Call it while their shards are still held. */
 void ask_note_commit(void);
 bool ask_holds_commits(void);
 /* Returns a counter that increases whenever the last repeated search ends. */

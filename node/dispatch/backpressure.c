@@ -6,13 +6,13 @@
 #include "node/dispatch/multishard_priv.h"
 
 #define CREDIT_MAX (MAILBOX_BYTES / 2 / (sizeof(struct msg_answer) + ANSWER_INLINE_MAX))
-/* The share of the credit for transactions' parts. They may wait for locks, so some is left for
- * commands that need not. */
+/* CREDIT_MAX limits the unanswered messages to one shard, and transactions may use this many of
+ * them. They may wait for key locks, so the rest is left for commands that need not. */
 #define CREDIT_TXNS_MAX (CREDIT_MAX / 4 * 3)
 /* Limit on the bytes of large requests in flight to one shard. The last one may exceed it. */
 #define REQUEST_BLOCKS_MAX (8u << 20)
 
-/* ---- checking for space */
+/* ---- Checking for mailbox space */
 
 static bool peer_takes(const struct peer *p, uint32_t outstanding_max)
 {
@@ -36,8 +36,8 @@ bool backpressure__has_all(const struct worker *w)
     return true;
 }
 
-/* Returns the first shard that cannot take a part now, or the shard count if all can. It checks
- * the shards whose entry in `arguments` is not 0, or all if that is NULL. */
+/* Returns the first shard whose mailbox cannot take a transaction now, or the shard count if all
+ * can. It checks the shards whose entry in `arguments` is not 0, or all if `arguments` is NULL. */
 static uint32_t first_full(const struct worker *w, const uint32_t *arguments)
 {
     uint32_t s = 0;
@@ -53,7 +53,7 @@ bool backpressure__takes_parts(const struct worker *w)
     return first_full(w, NULL) == w->shard.count;
 }
 
-/* ---- waiting for space */
+/* ---- Pausing a connection until there is space */
 
 void backpressure__wait(struct worker *w, struct conn *c, uint32_t wanted)
 {
@@ -118,7 +118,7 @@ void dispatch_leave_room(struct worker *w, struct conn *c)
     if (w->room_front == &c->room_next) w->room_front = link;
 }
 
-/* ---- resuming */
+/* ---- Resuming paused connections */
 
 /* Returns those shards of the mask whose mailboxes have space. */
 static uint64_t have_room(const struct worker *w, uint64_t mask, size_t outstanding_max)

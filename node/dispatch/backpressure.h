@@ -13,21 +13,21 @@
 bool backpressure__has(const struct worker *w, uint32_t to);
 /* True if the mailbox of every other shard can take a request. */
 bool backpressure__has_all(const struct worker *w);
-/* True if the mailbox of every other shard can take a transaction's part. */
+/* True if the mailbox of every other shard can take that shard's share of a transaction. */
 bool backpressure__takes_parts(const struct worker *w);
 
 /* backpressure__wait() pauses c until there is space for its request. `wanted` is the shard
  * whose mailbox is full, or ROOM_LOG for a backlog in the WAL or of push messages. */
 #define ROOM_LOG SHARDS_MAX
-#define ROOM_TXN 0x80u /* Or-ed with a shard: the space is needed for a transaction's part. */
+#define ROOM_TXN 0x80u /* Or-ed with a shard: the space is needed for a transaction. */
 static_assert(SHARDS_MAX <= 64, "worker.room_shards has a bit for each");
 void backpressure__wait(struct worker *w, struct conn *c, uint32_t wanted);
 /* Like backpressure__wait(), and also skips c's current and remaining requests in this batch. */
 void backpressure__stall(struct worker *w, struct conn *c, uint32_t wanted);
 /* If any other shard's mailbox is full, stalls c and returns true. */
 bool backpressure__must_wait(struct worker *w, struct conn *c);
-/* Checks for space for a transaction's part on each shard whose entry in `arguments` is not 0,
- * or on all shards if that is NULL. If one has none, stalls c and returns true. */
+/* Checks for mailbox space for a transaction on each shard whose entry in `arguments` is not 0,
+ * or on all shards if `arguments` is NULL. If a mailbox is full, stalls c and returns true. */
 bool backpressure__must_wait_for_parts(struct worker *w, struct conn *c, const uint32_t *arguments);
 /* True if space has become available that some connection waits for. */
 bool backpressure__came(const struct worker *w);

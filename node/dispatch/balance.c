@@ -42,7 +42,7 @@ static struct {
     uint64_t cpu_ns[SHARDS_MAX], work_ns[SHARDS_MAX], waited_ns[SHARDS_MAX];
 } load;
 
-/* ---- how many workers */
+/* ---- Deciding how many workers have clients */
 
 /* Load of the active workers, in percent of one thread's time. Waiting for other shards does not
  * count as work. */
@@ -148,9 +148,9 @@ COLD static void look(struct worker *w, uint64_t now_ns)
     atomic_store_explicit(&load.looks, false, memory_order_release);
 }
 
-/* ---- moving connections */
+/* ---- Moving connections between workers */
 
-/* True if only its worker's table refers to c, or that will be so once c is idle. */
+/* True if nothing but its worker's table refers to c, now or once c is idle. */
 static bool may_move(struct conn *c)
 {
     const uint32_t harmless = CONN_UNIX | CONN_TLS | CONN_MULTI | CONN_INSPECTED | CONN_LOCAL |
@@ -256,7 +256,7 @@ COLD static void send_off(struct worker *w)
     }
 }
 
-/* ---- module hooks */
+/* ---- Hooks that the worker calls (node/part.h) */
 
 static void begin_pass(struct worker *w)
 {

@@ -42,7 +42,8 @@ struct block_note {
     struct blocked *of;
     atomic_bool posted;
 };
-struct block_part { /* The registration on one shard. All but the note belongs to that shard. */
+/* The command's registration on one shard. All fields but the note belong to that shard. */
+struct block_part {
     struct waiter_part wp;
     struct block_note note;
     uint32_t shard;
@@ -52,9 +53,11 @@ enum { COUNT_NOT_YET, COUNT_YES, COUNT_OVER };
 struct blocked {
     struct waiter waiter;
     _Atomic uint32_t holders;
-    /* COUNT_YES while node.blocked counts it: registered everywhere and not taken. */
+    /* COUNT_YES while node.blocked counts the command: it is registered on all its shards and
+     * not yet claimed. */
     _Atomic uint32_t counted;
-    /* It timed out during the walk, so the shard that ends the walk replies the timeout. */
+    /* The command timed out while its shards were still being tried, so the last of them replies
+     * the timeout. */
     atomic_bool overdue;
     /* These fields belong to the home worker. */
     struct conn *conn; /* NULL once the connection has closed or been answered. */
@@ -62,8 +65,8 @@ struct blocked {
     uint32_t conn_index, home, pend;
     uint16_t user;
     struct timer timer;
-    /* The keys in argv that are still to be tried. Only the shard that the walk has reached uses
-     * them. */
+    /* The keys in argv that are still to be tried. Only the shard that is being tried uses these
+     * fields. */
     uint32_t from, end;
     /* The thread that claims the waiter writes the reply, and then hands it to the home worker. */
     struct buf reply;
@@ -85,7 +88,7 @@ static uint32_t shard_of_arg(const struct request *rq, uint32_t i)
     return slot_shard(slot_of_key(rq->argv[i]), node.shards);
 }
 
-/* ---- creating and freeing */
+/* ---- Creating and freeing a blocked command */
 
 static void copy_args(struct request *to, const struct request *from, struct bytes *argv)
 {
@@ -195,7 +198,7 @@ static struct block_part *part_of(struct blocked *b, uint32_t shard)
     return p;
 }
 
-/* ---- notes */
+/* ---- Notes: the messages about a blocked command between workers */
 
 /* True if only the target's own thread may process the note. Answers need the connection's
  * thread, and a job's stack belongs to one thread. */
@@ -221,7 +224,7 @@ static void post(uint32_t to, struct block_note *n)
     deliver(node.workers[to], n);
 }
 
-/* Unregisters a part on this shard, or sends a note to its shard to do so. */
+/* Removes a registration if it is on this shard, or else sends a note to its shard to do so. */
 static void forget(struct worker *w, struct block_part *p)
 {
     assert(worker_is_held(w));
@@ -243,7 +246,7 @@ static void forget_all(struct worker *w, struct blocked *b)
         forget(w, &b->part[i]);
 }
 
-/* ---- the slow log */
+/* ---- Reporting to the slow log */
 
 static struct for_conn asker(const struct blocked *b)
 {
@@ -264,7 +267,7 @@ static void tell_slowlog(struct worker *w, const struct blocked *b, size_t reply
     w->running_for = running_for;
 }
 
-/* ---- on the home worker */
+/* ---- On the connection's worker (the "home" worker) */
 
 /* Detaches c from its blocked command. The home worker's reference is released elsewhere. */
 static void detach(struct conn *c)
@@ -309,7 +312,7 @@ static void conn_closed(struct conn *c)
     release(b);
 }
 
-/* Replies the timeout, unless the walk is still in progress: every key is tried once, however
+/* Replies the timeout, unless the shards are still being tried: every key is tried once, however
  * short the timeout. */
 static void on_timeout(struct timer *t)
 {
@@ -343,8 +346,8 @@ bool block_outlasts_eof(struct conn *c)
     return true;
 }
 
-/* Like finish(), for a reply that must wait for a gate. c's later requests are not parsed until
- * then. */
+/* Like finish(), for a reply that is in a commit wait. c's later requests are not parsed until
+ * the wait ends. */
 static void finish_later(struct conn *c, const struct gate *gate, struct bytes wire)
 {
     assert((c->flags & CONN_WAIT_KEYS) && waiter_is_taken(&blocked_of(c)->waiter));
@@ -383,7 +386,7 @@ static void start(struct conn *c, struct blocked *b)
     if (error == NULL && ms > 0) reactor_arm(&w->shard.reactor, &b->timer, (uint64_t)ms + 1);
 }
 
-/* ---- on a shard */
+/* ---- On the shard of a key that the command waits for */
 
 /* Delivers the reply after this shard has claimed the waiter. The reply waits for
  * shard.gate_lsn. */
@@ -447,7 +450,7 @@ void block_on_served(struct shard *shard, struct waiter_part *wp, struct buf *re
     release(b);
 }
 
-/* ---- moves between two shards */
+/* ---- Blocking moves (BLMOVE) between two shards */
 
 static void run_apart(struct worker *w, uint64_t shards, const struct request *rq,
                       struct block_run *run, struct reply *reply)
@@ -575,7 +578,7 @@ static void walk_on(struct worker *w, void *arg, bool refused)
     release(b);
 }
 
-/* If a transaction has locked the command's keys, queues the walk behind it and returns true. */
+/* If a transaction has locked the command's keys, queues the command behind it and returns true. */
 static COLD bool waits_for_transaction(struct worker *w, struct blocked *b)
 {
     struct arena_mark mark = arena_mark(&w->args);
@@ -591,7 +594,8 @@ static COLD bool waits_for_transaction(struct worker *w, struct blocked *b)
     return must;
 }
 
-/* Continues the walk on this shard. `granted` means that the next keys' locks are already held. */
+/* Tries the command's next keys on this shard, as one step of the walk over its shards.
+ * `granted` means that their locks are already held. */
 static void walk(struct worker *w, struct blocked *b, bool granted)
 {
     assert(worker_is_held(w) && b->from <= b->end);
@@ -673,7 +677,7 @@ void block__end_batches(struct worker *w)
         block_take(w);
 }
 
-/* ---- starting a command */
+/* ---- Starting a blocking command */
 
 /* Hands the data from exec_keep() to b. If b is NULL, frees it and releases the job. */
 static void take_kept(struct blocked *b, struct block_run *run)
@@ -859,7 +863,7 @@ void block__place(struct worker *w, struct conn *c, struct request *rq)
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
 }
 
-/* ---- module hooks */
+/* ---- Hooks that the worker calls (node/part.h) */
 
 static bool open_part(struct worker *w)
 {

@@ -9,10 +9,11 @@ struct blocked;
 struct block_note;
 /* Per-worker state. It is public because the inline functions below check it for every batch. */
 struct block_work {
-    struct inbox notes; /* Incoming notes from any worker. */
+    /* Incoming notes from any worker. A note is a message about a blocked command. */
+    struct inbox notes;
     /* Answers to be sent at the end of the loop iteration. */
     struct block_note *served_head, **served_tail;
-    uint64_t visits; /* Mask of the shards for which this worker has left notes. */
+    uint64_t visits; /* Mask of the shards to which this worker has sent notes. */
     uint32_t count;  /* Number of blocked connections. */
 };
 static inline struct block_work *block_work(const struct worker *w)
@@ -43,7 +44,7 @@ static inline bool block_noted(const struct worker *w)
     return unlikely(inbox_pending(&block_work(w)->notes));
 }
 void block__end_batches(struct worker *w);
-/* Call it after the last batch of a loop iteration. */
+/* Call this function after the last batch of a loop iteration. */
 static inline void block_end_batches(struct worker *w)
 {
     if (unlikely(block_work(w)->visits != 0) || block_noted(w)) block__end_batches(w);

@@ -23,7 +23,8 @@
 #include "node/dispatch/gate.h"
 #include "node/dispatch/multishard_priv.h"
 
-/* About the cost of a wakeup. It is also used as a tick count, which is at most as long. */
+/* About the cost of a wakeup, in nanoseconds. The value is also used as a tick count; a tick is
+ * at most a nanosecond. */
 #define HOLD_NS_MAX 50000u
 
 static bool may_borrow(const struct worker *owner)
@@ -70,7 +71,7 @@ __attribute__((noinline)) bool borrow__take_token(struct worker *w, uint32_t sha
 struct slab *borrow__enter(const struct worker *w, struct worker *owner)
 {
     assert_slow(worker_is_held(owner));
-    owner->running = w->running; /* So that the slow log can name the client. */
+    owner->running = w->running; /* Lets the slow log name the client. */
     owner->shard.ticks = w->shard.ticks;
     return slab_use(owner->shard.slab);
 }
@@ -131,7 +132,7 @@ bool borrow__keep(struct worker *w)
     return config.lending;
 }
 
-/* ---- giving shards back */
+/* ---- Giving borrowed shards back */
 
 /* Writes the WALs of all borrowed shards before any of them checks the cut, so that the
  * transactions among them are complete. */

@@ -21,8 +21,8 @@ static inline struct shard *borrow__core(const struct worker *w, uint32_t shard)
     assert_slow(worker_is_held(w->peers[shard].worker));
     return &w->peers[shard].worker->shard;
 }
-/* These two bracket any work on a borrowed shard. The work is attributed to the client whose
- * request is running. */
+/* Call these two functions before and after any work on a borrowed shard. The work is attributed
+ * to the client whose request is running. */
 struct slab *borrow__enter(const struct worker *w, struct worker *owner);
 void borrow__leave(struct worker *w, struct worker *owner, struct slab *own);
 void borrow__run(struct worker *w, uint32_t shard, const struct request *rq, struct reply *reply);
@@ -44,8 +44,8 @@ void borrow__run_waiter(struct worker *w, uint32_t shard, const struct request *
 /* Tries to borrow all these shards, other than our own. Returns true if that succeeded and
  * neither they nor our own shard have key locks. */
 MUST_CHECK bool borrow__take_all(struct worker *w, uint64_t shards);
-/* Call it after a hold, or after a command that may have logged much. Returns false if the
- * borrowed shards must be given back now. */
+/* Returns false if the borrowed shards must be given back now. Call it after a hold, or after a
+ * command that may have written much to the WAL. */
 MUST_CHECK bool borrow__keep(struct worker *w);
 
 /* Gives back all borrowed shards. It writes their WALs first, and wakes a shard's thread if work

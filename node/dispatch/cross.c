@@ -71,9 +71,9 @@ static bool is_behind(const struct shard *s)
     return s->journal != NULL && unlikely(journal_behind(s->journal));
 }
 
-/* Messages that a script has published wait for its home shard's gate. If the script left a WAL
- * lagging, later writes wait for that gate too, because a script writes to undeclared shards
- * without checking their WALs first. */
+/* Messages that a script has published wait until its home shard's replies may leave. If the
+ * script left a WAL lagging, later writes wait just as long, because a script writes to
+ * undeclared shards without checking their WALs first. */
 void cross__tx_end(struct worker *w)
 {
     assert(w->hold.on && w->cross.in_tx);
@@ -100,7 +100,7 @@ static bool have_no_locks(uint64_t shards)
     return true;
 }
 
-/* Some shard has key locks, so queue behind them for the locks on all keys. */
+/* Requests the locks on all keys, because some shard has key locks that must go first. */
 static enum cross_ready wait_for_locks(struct worker *w, struct conn *c, const char **why_out)
 {
     if (c->alone_refused == c->commands) return refuse(ERR_WAIT_NOMEM, why_out);
@@ -189,7 +189,7 @@ void cross_leave_all(struct worker *w)
     barrier_end();
 }
 
-/* ---- one command */
+/* ---- Running one command on held shards */
 
 static void run_one(struct worker *w, const struct request *rq, struct reply *reply)
 {

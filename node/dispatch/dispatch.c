@@ -13,7 +13,7 @@
 
 const struct effect_feed *dispatch_feed;
 
-/* ---- running a request of a connection */
+/* ---- Running a request of one of this worker's connections */
 
 void dispatch__stall(struct worker *w, struct conn *c, uint32_t flag)
 {
@@ -343,12 +343,14 @@ bool dispatch_ends_step(struct worker *w, struct conn *c, struct request *rq)
 {
     if (rq->spec == NULL) return false;
     if (c->step_kind != PENDS_NONE) {
-        /* If it cannot join, the step ends, and running it will show whether it has to wait. */
+        /* If the request cannot be in flight with the earlier ones, the step ends. Running the
+         * request will show whether it has to wait. */
         c->steps = may_join(w, rq, c->step_kind);
         return !c->steps;
     }
     uint8_t kind = kind_of(w, rq);
-    /* A request on this shard finishes before the next one starts, so it sets no kind. */
+    /* A request on this shard finishes before the next one starts, so it leaves step_kind
+     * unchanged. */
     if (kind != w->index)
         c->step_kind = gather__may(rq)           ? PENDS_GATHERS
                        : write_batch__may(w, rq) ? PENDS_TOGETHER
@@ -500,8 +502,8 @@ HOT_INLINE void run_queued_conn(struct worker *w, struct queued *q)
     const uint32_t stops = CONN_CLOSING | CONN_CLOSE_AFTER_REPLY | CONN_WAIT_KEYS | CONN_WAIT_ORDER;
     if (unlikely((c->flags & (stops | CONN_MULTI | CONN_TXN)) || c->skip_batch == w->batch_id)) {
         if ((c->flags & stops) || c->skip_batch == w->batch_id) {
-            /* Its wait may end before the batch does, but its later requests must still be
-             * skipped. */
+            /* The connection's wait may end before the batch does, but its later requests must
+             * still be skipped. */
             c->skip_batch = w->batch_id;
             return;
         }
@@ -536,7 +538,7 @@ HOT_INLINE void run_queued_conn(struct worker *w, struct queued *q)
     c->consumed = q->end;
 }
 
-/* ---- requests from other workers */
+/* ---- Running requests from other workers */
 
 void dispatch__run_peer(struct worker *w, struct queued *q)
 {

@@ -14,7 +14,7 @@ struct push;
 #define JOINED_KEEP_BYTES (64u << 10)
 #define STOPS_ERROR "ERR the server is shutting down"
 
-/* ---- dispatch.c */
+/* ---- Running a batch and exchanging messages with other workers */
 void dispatch_run(struct worker *w);           /* Runs the requests of the batch in order. */
 void dispatch_take_requests(struct worker *w); /* Moves other workers' requests into the batch. */
 void dispatch_take_answers(struct worker *w);
@@ -56,7 +56,7 @@ bool dispatch_waits_for_pushes(struct worker *w, struct conn *c);
  * transaction. */
 void dispatch_refuse(struct conn *c, const struct request *rq, const char *error);
 
-/* ---- multi.c */
+/* ---- MULTI and EXEC (multi.c) */
 void multi_reset(struct conn *c); /* Has the effect of DISCARD and UNWATCH. */
 void multi_join_drop(struct join *j);
 /* If rq is an EXEC of c that will run, multi_each_of_exec() calls `each` for every queued
@@ -67,8 +67,9 @@ void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *e
  * Returns false if there is none. */
 bool multi_neighbour(struct conn *c, int32_t distance, struct request *out);
 
-/* ---- the node's services for scripts */
-extern struct script_host script_host; /* Modules set their own fields of it in `init`. */
+/* ---- Services that the node provides to scripts */
+/* Each module sets its own fields of this struct in its `init` hook. */
+extern struct script_host script_host;
 /* Holds all shards until cross_leave_all(). In between, cross_run() on w->cross may use any key,
  * and each command is logged on its own, not as one transaction. Returns false if the node is
  * shutting down. */
@@ -103,8 +104,8 @@ static inline void dispatch_flush_feed(void)
     if (unlikely(dispatch_feed != NULL)) dispatch_feed->flush();
 }
 
-/* multishard.c: processes the posts of multi-shard transactions. Call it in each batch, after
- * taking in the requests. */
+/* Processes the RUN and CANCEL messages ("posts") of multi-shard transactions. Call it in each
+ * batch, after taking in the requests (multishard.c). */
 void multishard_take_posts(struct worker *w);
 /* multishard_when_alone() calls `work` soon, at the end of one of w's loop iterations, when no
  * transaction has run on some shards but not yet on others. If there was no memory to arrange

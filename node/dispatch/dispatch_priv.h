@@ -14,7 +14,8 @@ enum msg_kind {
     MSG_BLOCK,
     MSG_EVERYWHERE,
     MSG_TXN,
-    /* A part of an optimistic read. The keys' hashes and slots precede the keys (gather.c). */
+    /* One shard's share of an optimistic read. The keys' hashes and slots precede the keys
+     * (gather.c). */
     MSG_GATHER,
     MSG_EXEC,
     MSG_WATCH,
@@ -37,7 +38,8 @@ struct msg_request {
     void *block;
     size_t block_bytes;
     uint16_t slot, user;
-    /* The sender's conn.round. A new round ends the sending back of requests (answer.c). */
+    /* The sender's conn.round. A shard that has sent one request back also sends back the
+     * connection's later ones, until this number changes (answer.c). */
     uint32_t round;
     union {
         uint64_t taken; /* Bytes of this shard's large answers that the connection has received. */
@@ -122,7 +124,7 @@ static inline struct conn *dispatch__conn(const struct worker *w, uint32_t index
     return c != NULL && c->id == id ? c : NULL;
 }
 
-/* ---- merge.c */
+/* ---- Merging the answers of several shards (merge.c) */
 void merge__reply(const struct merge *m, struct reply *reply);
 /* Like merge__reply(), when each element is the whole reply of its own command. */
 void merge__replies(const struct merge *m, struct reply *reply);
@@ -133,20 +135,21 @@ struct merge_parts {
     uint32_t shards, elements;
     const uint8_t *shard_of;
     const struct bytes *part;
-    /* For SPREAD_GATHER: the offset of the next element in each part, or 0 before the first. */
+    /* For SPREAD_GATHER: the offset of the next element in each shard's answer, or 0 before the
+     * first. */
     size_t *at;
 };
 void merge__views(const struct merge_parts *m, struct reply *reply);
 /* Returns the offset of the element after the one at `at`. */
 size_t merge__skip_element(const struct bytes *part, size_t at);
-/* Returns the next of a part's consecutive replies. If the shard's WAL failed, the part is one
- * error, which is returned for every reply. */
+/* Returns the next of the consecutive replies in one shard's answer. If the shard's WAL failed,
+ * the answer is one error, which is returned for every reply. */
 struct bytes merge__next_reply(const struct bytes *part, size_t *at);
 /* Stores one shard's answer. The last one writes the reply and frees the merge. */
 void merge__part(struct conn *c, uint32_t number, struct merge *m, uint32_t part,
                  struct bytes wire);
 
-/* ---- scan.c */
+/* ---- SCAN over several shards (scan.c) */
 void scan__start(struct worker *w, struct conn *c, struct request *rq);
 void scan__part(struct conn *c, uint32_t number, struct merge *m, struct bytes wire);
 void scan__free(struct scan *s);
@@ -154,10 +157,10 @@ void scan__free(struct scan *s);
 void scan__run_all(struct cross *cross, const struct request *rq, uint32_t shard,
                    struct reply *reply);
 
-/* ---- messages.c */
+/* ---- Encoding and sending messages between workers (messages.c) */
 size_t message__args_bytes(const struct bytes *argv, uint32_t argc);
 void message__write_args(uint8_t *to, const struct bytes *argv, uint32_t argc);
-/* The arguments point into `from`. */
+/* Decodes a message's arguments, which then point into `from`. */
 void message__read_args(const uint8_t *from, struct bytes *argv, uint32_t argc);
 /* Queues the message that was reserved in p's request ring. */
 void message__push(struct worker *w, struct peer *p, size_t bytes);
@@ -172,26 +175,26 @@ void message__send_part(struct conn *c, uint32_t to, struct msg_request *m);
 void message__send_request(struct worker *w, uint32_t to, const struct request *rq, struct conn *c,
                            uint32_t pend, uint32_t part);
 
-/* ---- everywhere.c */
+/* ---- Running a function on other workers for one command (everywhere.c) */
 /* Runs this worker's share of a call from worker `from`. */
 void everywhere__here(struct worker *w, uint32_t from, struct everywhere *e);
 /* Counts one answer. The last one runs the join. */
 void everywhere__part_done(struct worker *w, struct everywhere *e);
 
-/* These two bracket the run of a connection command. The second returns true if the command
- * still waits for workers' answers. It is then counted when they have arrived, including their
- * time and that of its join. */
+/* Call these two functions before and after running a connection command. The second returns
+ * true if the command still waits for workers' answers. The command is then counted when they
+ * have arrived, including their time and that of its join. */
 void everywhere__call_begins(struct worker *w);
 bool everywhere__call_goes_on(struct worker *w, const struct request *rq, uint64_t ticks);
 
-/* ---- prefetch.c */
+/* ---- Prefetching a batch's keys into the CPU cache (prefetch.c) */
 /* Requests that are prefetched together. A core keeps about twenty cache misses in flight, and a
  * prefetch that waits for a page walk or a free buffer stalls those behind it. Groups of 16 cost
  * 10 to 15 % less than groups of 32, or than prefetching one by one while other requests run. */
 #define PREFETCH_GROUP 16u
 void prefetch__group(struct worker *w, const struct queued *q, uint32_t n);
 
-/* ---- dispatch.c */
+/* ---- Routing and running single requests (dispatch.c) */
 uint32_t dispatch__shard_of_cursor(const struct worker *w, const struct request *rq);
 /* Picks a random shard, weighted by its number of keys in db. */
 uint32_t dispatch__shard_by_keys(struct worker *w, uint8_t db);
@@ -214,11 +217,11 @@ void dispatch__count_call(struct worker *w, const struct request *rq, uint64_t t
 void dispatch__reply_end(struct worker *w, struct conn *c, const struct reply *reply, size_t start);
 #define ERR_WAIT_NOMEM "OOM no memory to let the command wait for its keys. Retry later"
 
-/* ---- merge.c */
+/* ---- Finishing a merged reply (merge.c) */
 /* Writes the reply and frees the merge. All parts must have arrived. */
 void merge__finish(struct merge *m, struct reply *reply);
 
-/* ---- cross.c */
+/* ---- Commands that hold several shards (cross.c) */
 void cross__dispatch(struct worker *w, struct conn *c, struct request *rq, uint64_t shards);
 /* The result of cross__begin(). With CROSS_READY the shards are held and w->cross has begun;
  * call cross__end() soon. With CROSS_WAITS, c is stalled or has closed. With CROSS_REFUSED,
@@ -230,11 +233,11 @@ enum cross_ready cross__begin(struct worker *w, struct conn *c, uint64_t mask, b
  * the WAL positions that it must wait for. */
 struct gate;
 void cross__end(struct worker *w, uint64_t shards, struct gate *gate_out);
-/* Computes the gate as cross__end() does, but keeps the hold. */
+/* Computes the WAL positions to wait for, as cross__end() does, but keeps the shards held. */
 void cross__hold(struct worker *w, uint64_t shards, struct gate *gate_out);
 /* Ends the hold and finishes c's reply, which leaves once the WALs allow it. */
 void cross__reply(struct worker *w, struct conn *c, struct reply *reply, size_t start);
-/* These two bracket the commands that form one transaction in the WALs. */
+/* The commands that run between these two calls form one transaction in the WALs. */
 void cross__tx_begin(struct worker *w, bool scripts);
 void cross__tx_end(struct worker *w);
 /* Holds those shards, and serves this shard's blocking moves that waited for them. Returns false
@@ -243,28 +246,28 @@ bool cross__serve_kept(struct worker *w, uint64_t shards);
 /* Begins a cross-shard run in the middle of a script that has so far used only `home`. */
 void cross__begin_inside(struct worker *w, struct shard *home);
 
-/* ---- script.c */
+/* ---- Choosing and taking the shards of a script (script.c) */
 /* Runs a script of c on the shards of its declared keys, or sends it there. */
 void script__place(struct worker *w, struct conn *c, struct request *rq);
 void script__run_peer(struct worker *w, const struct request *rq, struct reply *reply);
-/* These two take the right to roam in advance, for a script that cannot be restarted. Call them
- * between two commands; other threads may work on w's shard meanwhile. The second gives up and
- * returns false after some tens of microseconds. */
+/* These two functions take the right to roam (to wait for more shards in mid-script) in advance,
+ * for a script that cannot be restarted. Call them between two commands; other threads may work
+ * on w's shard meanwhile. The second gives up and returns false after some tens of microseconds. */
 void script__take_right(struct worker *w);
 MUST_CHECK bool script__take_right_soon(struct worker *w);
-void script__drop_right(struct worker *w); /* Does nothing unless w has the right. */
-/* Call it after scripts that began on w's own shard. Returns true if they took other shards; the
+void script__drop_right(struct worker *w); /* Releases the right to roam, if w has it. */
+/* Ends a script that began on w's own shard. Returns true if the script took other shards; the
  * reply must then wait for shard_gate() of w's shard. */
 bool script__end_here(struct worker *w);
 
-/* ---- multi.c */
+/* ---- MULTI and EXEC (multi.c) */
 /* Queues a command that was admitted. */
 void multi__queue(struct conn *c, const struct request *rq);
-void multi__abort(struct conn *c);        /* A command was refused, so EXEC will fail. */
+void multi__abort(struct conn *c); /* Notes that a command was refused, so that EXEC will fail. */
 bool multi__writes(const struct conn *c); /* True if a queued command may write. */
 void multi__exec(struct call *call);
-/* Call it before multi__exec(). It holds the transaction's shards if EXEC is to run on this
- * thread. Returns false if c must wait or was refused. */
+/* Prepares for multi__exec(): holds the transaction's shards if EXEC is to run on this thread.
+ * Returns false if c must wait or was refused. */
 bool multi__prepare_exec(struct worker *w, struct conn *c);
 /* Refuses an EXEC that was not admitted, which still ends the transaction. */
 void multi__refuse_exec(struct conn *c, const char *why);
@@ -277,19 +280,20 @@ void multi__join(struct conn *c, uint32_t number, struct bytes wire);
 void multi__element_due(struct conn *c);
 void multi__element(struct conn *c, uint32_t number, uint32_t element, struct bytes wire);
 
-/* ---- answer.c */
+/* ---- Answering other workers' requests (answer.c) */
 /* Credits a large request's block back to its sender, which may then send the next. */
 void answer__took_block(struct worker *w, const struct queued *q);
 /* If too many answer bytes are in flight to the request's connection, sends the request back and
  * returns true. */
 bool answer__gave_back(struct worker *w, const struct queued *q);
-/* Sends the request back, and all later ones of the same round. Their connection resends them. */
+/* Sends the request back without running it, and likewise the connection's later requests with
+ * the same msg_request.round. The connection resends them. */
 void answer__give_back_round(struct worker *w, const struct queued *q);
-/* True if that connection's requests of that round are being sent back. */
+/* True if that connection's requests with that msg_request.round are being sent back. */
 bool answer__gives_back(const struct worker *w, uint32_t from, uint32_t conn_index,
                         uint64_t conn_id, uint32_t round);
-/* Tells the coordinator that a transaction's part is done, once this shard's WAL is safe up to
- * lsn. */
+/* Tells the coordinator that this shard's share of a transaction is done, once this shard's WAL
+ * is safe up to lsn. */
 void answer__part(struct worker *w, uint32_t to, struct multishard *t, uint64_t lsn);
 /* Sends the answer to a peer's request, at once or when the WAL is safe. Empties `out`. */
 void answer__send(struct worker *w, const struct queued *q, struct buf *out);

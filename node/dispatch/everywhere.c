@@ -81,7 +81,7 @@ static void count_join(struct worker *w, const struct everywhere *e, struct ever
     mem_free(MEM_REPLY, call, call->bytes);
 }
 
-/* ---- on the connection's worker */
+/* ---- Starting a call, on the connection's worker */
 
 static struct everywhere *everywhere_new(const struct call *call, everywhere_join *join, void *arg,
                                          uint32_t answers)
@@ -215,7 +215,7 @@ static void go_on(struct worker *w)
 const struct worker_part again_part = {
     .state_bytes = sizeof(struct again), .go_on = go_on, .pending = may_go_on};
 
-/* ---- on each worker that is asked */
+/* ---- Running the call, on each worker that is asked */
 
 struct buf *worker_answer_out(struct worker *w, struct everywhere *e)
 {
@@ -257,9 +257,9 @@ void worker_answer(struct worker *w, struct everywhere *e)
     answer__push(w, e->asker, &a, bytes_view(NULL, 0));
 }
 
-/* ---- joining the answers */
+/* ---- Joining the workers' answers into a reply */
 
-/* Runs the join. Returns true if it has asked again. */
+/* Runs the join. Returns true if the join has started a follow-up call. */
 static bool run_join(struct worker *w, struct everywhere *e, struct call *call)
 {
     struct again *a = part_state(w, again);

@@ -17,12 +17,13 @@ struct gated_reply {
     uint8_t wire[];
 };
 
-/* A connection's output from stream offset `from` on waits for this gate, and for those of the
- * earlier marks. */
+/* A connection's output from stream offset `from` on waits for this mark's gate (its WAL
+ * positions), and for those of the earlier marks. */
 struct far_mark {
     struct far_mark *next;
     uint64_t from;
-    uint64_t turn; /* The loop iteration that made it. Replies of one iteration share a mark. */
+    /* The loop iteration that made the mark. Replies of one iteration share a mark. */
+    uint64_t turn;
     struct gate gate;
 };
 
@@ -59,8 +60,8 @@ static enum verdict judge(const struct worker *w, const struct gate *h)
     return v;
 }
 
-/* Checks the gate. If it must wait, subscribes to its WALs and checks again, so that no progress
- * is missed. */
+/* Checks the gate's WAL positions. If the reply must wait, subscribes to those WALs and checks
+ * again, so that no progress is missed. */
 static enum verdict watch(struct worker *w, const struct gate *h)
 {
     enum verdict v = judge(w, h);
@@ -163,8 +164,9 @@ void gate_output(struct conn *c, const struct gate *h, size_t start)
         all->lsn[i] = h->lsn[i];
 }
 
-/* Releases c's output as far as its gates allow. With `fails`, output that still waits becomes
- * errors. Marks are stale if their replies have already failed with this shard's own WAL. */
+/* Releases c's output as far as its commit waits allow. With `fails`, output that still waits
+ * becomes errors. Marks are stale if their replies have already failed with this shard's own
+ * WAL. */
 static void look_at_marks(struct worker *w, struct conn *c, bool fails)
 {
     assert(c->worker == w && (c->far_from == FAR_NONE || c->far_from >= c->out_begin));

@@ -35,8 +35,8 @@ void gate_answer(struct conn *c, uint32_t place, const struct gate *h, struct by
  * is conn_reply_end(). */
 void gate_reply(struct conn *c, const struct gate *h, struct reply *reply, size_t start);
 
-/* Gates a reply that is in c->out from `start` on, and that the caller finishes. c's later
- * requests can run meanwhile. */
+/* Puts a reply in a commit wait. The reply is in c->out from `start` on, and the caller finishes
+ * it. c's later requests can run meanwhile. */
 void gate_output(struct conn *c, const struct gate *h, size_t start);
 
 /* gate_look() releases the replies that may leave. It runs in each loop iteration and at

@@ -34,7 +34,8 @@ struct gather_part {
     uint32_t done, now; /* The part's keys in finished calls, and in the calls being validated. */
     size_t wire_at;     /* Offset in `wire` after the elements of the finished calls. */
     struct gather_answer answer;
-    bool in_ring;      /* `wire` points into the ring, and is valid only until that is released. */
+    /* `wire` points into the mailbox's ring, and is valid only until the ring is released. */
+    bool in_ring;
     struct bytes wire; /* The part's reply, without the struct gather_answer. */
     uint8_t *block;    /* The heap block that holds `wire`, if it is not in the ring. */
     size_t block_bytes;
@@ -95,7 +96,7 @@ static size_t padded(size_t bytes)
     return (bytes + 7) & ~(size_t)7;
 }
 
-/* ---- starting a read */
+/* ---- Starting a read, on the coordinator */
 
 /* Counts q and the requests directly after it in the batch that can travel with it. */
 static uint32_t count_together(const struct worker *w, const struct conn *c, const struct queued *q)
@@ -375,7 +376,7 @@ bool gather__has_key(const struct conn *c, uint64_t hash)
     return false;
 }
 
-/* ---- on another shard */
+/* ---- Running one shard's part of a read, on that shard */
 
 void gather__take(struct worker *w, uint32_t from, const struct msg_request *m)
 {
@@ -552,8 +553,8 @@ void gather__serve(struct worker *w, struct queued *q)
         worker_runs_for(w, asker_of(q));
         answer.refused = serve_keys(shard, q, answer.refused, &reply);
         worker_runs_for_nobody(w);
-        /* Take the stamp after the read, so that keys which the read itself expired do not count
-         * as changed. */
+        /* Call stamps_begin() after the read, so that keys which the read itself expired do not
+         * count as changed. */
         answer.since = stamps_begin(shard->stamps);
         answer.alive_till_ms = alive_till(shard->ks, q, answer.now_ms);
         memcpy(out->data, &answer, sizeof answer);
@@ -709,8 +710,8 @@ static void load_stamps(const struct worker *w, const struct gather *k)
             stamps_load(stamps_of(w, &k->part[i]), k->hashes + k->part[i].first, k->part[i].count);
 }
 
-/* Prefetches the stamps and local keys of k and of the following reads that are ready, up to
- * EXEC_KEYS_AHEAD keys. */
+/* Prefetches the version stamps and local keys of k and of the following reads that are ready,
+ * up to EXEC_KEYS_AHEAD keys. */
 static void load_ready(struct worker *w, struct gather *k)
 {
     struct db_key keys[EXEC_KEYS_AHEAD];
@@ -797,7 +798,7 @@ static void reply_to_call(struct worker *w, struct conn *c, const struct gather_
     end_reply(w, c, call->pend, out, start);
 }
 
-/* Merges the parts into one reply for each call. */
+/* Merges the shards' answers into one reply for each call. */
 static void join(struct worker *w, struct conn *c, struct gather *k, uint32_t calls,
                  struct bytes own)
 {
@@ -974,8 +975,8 @@ static bool may_settle(const struct conn *c)
     return c->gathers != NULL && c->gathers->left == 0 && !c->redoing;
 }
 
-/* Finishes c's oldest reads whose parts have all arrived, until one has to be retried. If the
- * replies are large, the rest waits for the next loop iteration. */
+/* Finishes c's oldest reads for which all shards have answered, until one has to be retried. If
+ * the replies are large, the rest waits for the next loop iteration. */
 static void settle(struct worker *w, struct conn *c)
 {
     assert_slow(worker_is_held(w) && c->worker == w);

@@ -22,7 +22,7 @@ static struct reactor *reactor_of(uint32_t shard)
     return &node.workers[shard]->shard.reactor;
 }
 
-/* ---- single tokens */
+/* ---- Taking and releasing single run tokens */
 
 static bool take(struct worker *w, uint32_t shard)
 {
@@ -72,16 +72,16 @@ static bool gives_way(const struct worker *w)
     return atomic_load(&roamer_waits) || node_is_busy() || is_stopped(w);
 }
 
-/* Spins or sleeps briefly. While a busy script holds this thread up, it answers its own clients
- * with BUSY. */
+/* Spins or sleeps briefly. While a busy script holds this thread up, the thread answers its own
+ * clients with BUSY. */
 static void pause_listening(uint32_t *spins)
 {
     reactor_pause(spins);
     if (*spins > REACTOR_PAUSES_AWAKE && *spins % 8 == 0 && node_is_busy()) busy_listen();
 }
 
-/* Waits for a token. Returns false if it has to give way to a roaming or busy script, or to
- * shutdown. */
+/* Waits for a token. Returns false if w has to give way: to a script that is busy or is waiting
+ * for more shards, or to shutdown. */
 static bool await(struct worker *w, uint32_t shard, bool roams)
 {
     assert(shard != w->index && (!roams || w->script.has_right));
@@ -99,7 +99,7 @@ static bool await(struct worker *w, uint32_t shard, bool roams)
     return taken;
 }
 
-/* ---- the worker's own token */
+/* ---- Lending the worker's own run token */
 
 struct errand {
     const struct conn *running;
@@ -154,7 +154,7 @@ bool hold_is_contested(const struct worker *w)
     return false;
 }
 
-/* ---- taking several tokens */
+/* ---- Taking several run tokens */
 
 static bool await_own(struct worker *w)
 {
@@ -166,7 +166,7 @@ static bool await_own(struct worker *w)
     return true;
 }
 
-/* Takes the tokens in index order. Returns false if it had to give way; it then has only its own
+/* Takes the tokens in index order. Returns false if w had to give way; w then has only its own
  * token. */
 static bool gather(struct worker *w, uint64_t shards)
 {
@@ -200,8 +200,8 @@ static enum hold_result wait_for(struct worker *w, uint64_t shards, bool minds_b
         do {
             if (is_stopped(w)) return HOLD_STOPS;
             if (minds_busy && node_is_busy()) return HOLD_BUSY;
-            /* With the right to roam, do not run waiting work here: it may include a script that
-             * needs that right. */
+            /* While w has the right to roam (script.c), do not run waiting work here: it may
+             * include a script that needs that right. */
             if (!w->script.has_right) hold_idle(w, &spins);
         } while (gives_way(w));
     }

@@ -21,14 +21,14 @@ void hold_end(struct worker *w);
 /* Takes more shards in the middle of a script, beginning a hold if there is none. Returns false,
  * with nothing changed, if one of them is in use. */
 MUST_CHECK bool hold_try_more(struct worker *w, uint64_t shards);
-/* Like hold_try_more(), but waits. Only the thread with the right to roam may call it
- * (script.c). */
+/* Like hold_try_more(), but waits for the shards. Only one thread of the node may do so at a
+ * time: the one with the "right to roam" (script.c). */
 void hold_more(struct worker *w, uint64_t shards);
 
 /* True if another thread waits for a token that w has. */
 bool hold_is_contested(const struct worker *w);
-/* One step of a wait between two commands. w lets other threads work on its shard, and runs the
- * transaction parts that they may be waiting for. */
+/* Does one step of a wait between two commands. w lets other threads work on its shard, and runs
+ * its shares of the transactions that they may be waiting for. */
 void hold_idle(struct worker *w, uint32_t *spins);
 
 /* Lends w's shard to the threads that want it. Every worker calls it between two commands if

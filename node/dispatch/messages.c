@@ -9,7 +9,7 @@
  * this bounds what a batch adds to the WAL. */
 #define TAKE_BLOCK_BYTES (1u << 20)
 
-/* ---- arguments */
+/* ---- Encoding and decoding a request's arguments */
 
 size_t message__args_bytes(const struct bytes *argv, uint32_t argc)
 {
@@ -41,7 +41,7 @@ void message__read_args(const uint8_t *from, struct bytes *argv, uint32_t argc)
     }
 }
 
-/* ---- sending */
+/* ---- Sending requests to another worker */
 
 void message__push(struct worker *w, struct peer *p, size_t bytes)
 {
@@ -114,7 +114,7 @@ void message__send_request(struct worker *w, uint32_t to, const struct request *
     c->due++;
 }
 
-/* ---- receiving */
+/* ---- Taking other workers' requests into the batch */
 
 static void take_request(struct worker *w, uint32_t from, const struct msg_request *m)
 {
@@ -146,7 +146,8 @@ static void take_request(struct worker *w, uint32_t from, const struct msg_reque
     }
 }
 
-/* Puts a transaction's part into the batch, so that its connection's earlier commands run first. */
+/* Puts this shard's share of a transaction into the batch, so that its connection's earlier
+ * commands run first. */
 static void take_txn(struct worker *w, uint32_t from, struct tx_part *p)
 {
     assert_slow(w->batch_count < BATCH_MAX && p->shard == w->index);
@@ -223,7 +224,8 @@ void dispatch_take_requests(struct worker *w)
     }
 }
 
-/* ---- publishing, at the end of a loop iteration or of borrowing */
+/* ---- Making queued messages visible to their receivers, at the end of a loop iteration or of
+ * borrowing */
 
 HOT_INLINE void publish(struct worker *w)
 {

@@ -35,7 +35,7 @@ struct body {
 };
 struct entry {
     const struct cmd_spec *spec;
-    /* The error to reply if the user lost the right to run it after it was queued. */
+    /* The error to reply if the user lost the right to run the command after it was queued. */
     const char *denied;
     uint64_t hash;
     uint32_t argc, wire_bytes;
@@ -72,12 +72,12 @@ struct multi *multi__state(struct conn *c)
 {
     if (multi_of(c) != NULL) return multi_of(c);
     struct multi *m = mem_zalloc(MEM_CONN, sizeof *m);
-    /* The buffer may become a message's block, so it uses that tag. */
+    /* The buffer may become a message's block, so it uses the memory tag of those blocks. */
     buf_init(&m->queue, MEM_REPLY);
     return c->part[CONN_PART(multi)] = m;
 }
 
-/* ---- ending a transaction */
+/* ---- Ending a transaction */
 
 static void end_multi(struct conn *c)
 {
@@ -131,7 +131,7 @@ size_t multi_bytes(const struct conn *c)
     return multi_of(c) == NULL ? 0 : sizeof *multi_of(c) + multi_of(c)->queue.cap;
 }
 
-/* ---- queueing */
+/* ---- Queueing commands after MULTI */
 
 static void meet_keys(struct worker *w, struct multi *m, const struct request *rq)
 {
@@ -283,7 +283,7 @@ void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *e
 /* ---- running the data commands, on their shard */
 
 /* A script's spec does not say whether it writes. If a write would be refused now, the
- * transaction is not admitted for writes, and each script is checked at its first one. */
+ * transaction is not admitted for writes, and each script is checked at its first write. */
 static bool admits_writes(struct shard *shard, const struct body *b)
 {
     return (b->flags & CMD_WRITE) ||
@@ -537,8 +537,9 @@ static bool must_wait(struct worker *w, const struct buf *queue, uint64_t conn_i
     return wait__must(w, wait);
 }
 
-/* Runs the pending parts of transactions first, because the client may have seen their other
- * parts. EXEC waits for the locks on its own keys, but not on its watched keys. */
+/* First runs this shard's pending shares of multi-shard transactions, because the client may
+ * have seen their effects on other shards. EXEC waits for the locks on its own keys, but not on
+ * its watched keys. */
 static void hear_of_transactions(struct worker *w)
 {
     multishard_take_posts(w);
@@ -672,7 +673,8 @@ static void rest(struct conn *c, uint32_t number)
 {
     assert(!multi_of(c)->rests);
     struct conn **link = &work_of(c->worker)->resting;
-    assert(!(c->flags & CONN_WAIT_ROOM)); /* So room_next is free for this list. */
+    /* Without CONN_WAIT_ROOM, room_next is free for this list. */
+    assert(!(c->flags & CONN_WAIT_ROOM));
     while (*link != NULL)
         link = &(*link)->room_next;
     *link = c;
@@ -748,7 +750,7 @@ void multi__join(struct conn *c, uint32_t number, struct bytes wire)
     run_conns(c, number, j);
 }
 
-/* ---- EXEC */
+/* ---- Running EXEC */
 
 /* Applies a connection command's effect on the session in advance, for the data commands after
  * it. */
@@ -799,8 +801,8 @@ static void wait_behind(struct conn *c)
     c->skip_batch = c->worker->batch_id;
 }
 
-/* If transactions have locked its keys on this shard, queues the EXEC behind them and returns
- * true. */
+/* If transactions have locked the EXEC's keys on this shard, queues the EXEC behind them and
+ * returns true. */
 static bool exec_waits(struct conn *c, struct multi *m, struct join *j)
 {
     struct worker *w = c->worker;
@@ -881,8 +883,8 @@ static void exec_cross(struct conn *c, struct multi *m, struct join *j, struct r
         gate_output(c, &hold, start);
         return;
     }
-    /* Write the WALs before the connection commands run, as a message would. The gate is then
-     * usually open already. */
+    /* Write the WALs before the connection commands run, as a message would. The commit wait is
+     * then usually over already. */
     borrow__give_back(w);
     uint32_t place = conn_pend(c, 1, NULL);
     conn_pend_at(c, place)->join = j;
@@ -897,7 +899,7 @@ static bool is_served_here(const struct worker_part *by, struct conn *c, struct 
                            struct reply *reply)
 {
     struct worker *w = c->worker;
-    uint16_t slot = UINT16_MAX /* no key yet */;
+    uint16_t slot = UINT16_MAX /* No key has been seen yet. */;
     bool served = true;
     for (size_t at = sizeof(struct body); served && at < m->queue.len;) {
         struct entry *e = entry_at(&m->queue, at);
@@ -970,10 +972,11 @@ static bool prepare(struct worker *w, struct conn *c, uint64_t shards)
     /* A script's published messages must leave through this worker to stay in order. */
     bool heard = body_of(&multi_of(c)->queue)->scripts && atomic_load(&push_channels) != 0;
     if (!several && !heard && !borrow__take_all(w, shards)) {
-        script__drop_right(w); /* That shard's thread takes the right itself. */
+        script__drop_right(w); /* That shard's thread takes the right to roam (script.c) itself. */
         return !backpressure__must_wait(w, c);
     }
-    /* This needs no mailbox space. The connection commands check for it themselves. */
+    /* Holding the shards needs no mailbox space. The connection commands check for space
+     * themselves. */
     enum cross_ready ready = cross__begin(w, c, shards, multi__writes(c), &why);
     if (ready == CROSS_REFUSED) multi__refuse_exec(c, why);
     return ready == CROSS_READY;
@@ -1003,7 +1006,7 @@ void multi__refuse_exec(struct conn *c, const char *why)
     dispatch__refusal_end(c, &reply, start);
 }
 
-/* ---- the other commands */
+/* ---- MULTI, DISCARD and the command specs */
 
 static void run_multi(struct call *call)
 {
@@ -1048,7 +1051,7 @@ static const struct cmd_spec rows[] = {
 
 const struct cmd_table multi_cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
-/* ---- module hooks */
+/* ---- Hooks that the worker calls (node/part.h) */
 
 static bool open_part(struct worker *w)
 {

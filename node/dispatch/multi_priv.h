@@ -20,9 +20,10 @@ struct multi {
 struct multi_work { /* Per-worker state. */
     /* Connections whose EXEC waits for space in all mailboxes, linked by room_next. */
     struct conn *resting;
-    uint64_t watchers;   /* Watcher numbers issued so far. */
+    /* Number of watcher ids issued so far. A watcher is one connection's set of watched keys. */
+    uint64_t watchers;
     uint64_t unwatch_on; /* Mask of the shards whose `unwatch` buffer is not empty. */
-    /* By shard: the watcher numbers that it still has to be told to forget. */
+    /* By shard: the watcher ids that the shard still has to be told to forget. */
     struct buf unwatch[SHARDS_MAX];
 };
 
@@ -39,7 +40,7 @@ static inline struct multi *multi_of(const struct conn *c)
 
 struct multi *multi__state(struct conn *c); /* Returns c's state, creating it if needed. */
 
-/* ---- watch.c */
+/* ---- WATCH and UNWATCH (watch.c) */
 void watch__run(struct call *call);
 void watch__run_unwatch(struct call *call);
 void watch__forget(struct conn *c);

@@ -39,7 +39,7 @@ struct part {
     struct exec_known known;
     uint32_t argc;
     const struct multishard_call *call; /* For a write batch: one command per key. */
-    uint64_t gate_lsn; /* The position of its shard's WAL that its reply waits for. */
+    uint64_t gate_lsn; /* The position in the part's WAL that its reply waits for. */
 };
 struct multishard {
     struct tx tx;                /* Must be first. */
@@ -80,7 +80,7 @@ static struct conn *conn_of(const struct worker *w, const struct multishard *t)
     return dispatch__conn(w, t->conn_index, t->conn_id);
 }
 
-/* ---- what a shard does */
+/* ---- Running one shard's part of a transaction */
 
 static int64_t now_ms(void *ctx)
 {
@@ -101,7 +101,7 @@ static enum rc admit(void *ctx, struct tx_part *p)
     /* In a write batch, each command checks maxmemory itself. */
     uint32_t flags = t->call != NULL ? CMD_WRITE : t->spec->flags;
     enum rc rc = shard_may_run(&worker_of(ctx)->shard, flags, log_bytes(t, part_of(p)));
-    /* Earlier changes to its keys must precede it in the replication stream too. */
+    /* Earlier changes to the transaction's keys must precede it in the replication stream too. */
     dispatch_flush_feed();
     return rc;
 }
@@ -359,7 +359,7 @@ void multishard__publish(struct worker *w)
     w->txn.posted = 0;
 }
 
-/* ---- keys of a connection's own transactions */
+/* ---- The keys that a connection's own transactions in flight use */
 
 /* The chain depends on the connection as well as the key. Otherwise 1,000 connections that use
  * one key would share a long chain. */
@@ -520,7 +520,7 @@ static void finish(struct worker *w, struct multishard *t, bool ran)
     if (redone) gather__go_on(w, c, at_ms);
 }
 
-/* ---- rounds */
+/* ---- Rounds: each is one attempt to lock a transaction's keys on all its shards */
 
 static void try_later(struct worker *w, struct multishard *t)
 {
@@ -566,7 +566,7 @@ static bool has_room(const struct worker *w, const struct multishard *t)
 static bool may_begin(const struct worker *w, const struct multishard *t)
 {
     const struct conn *c = conn_of(w, t);
-    /* The client has gone, so retry() only has to free it. */
+    /* The client has gone, so retry() only has to free the transaction. */
     if (t->spec != NULL && c == NULL) return true;
     /* The connection's returned requests must be resent first. */
     return (c == NULL || c->returned_count == 0) && has_room(w, t);
@@ -698,7 +698,7 @@ static struct bytes keep(uint8_t **data, struct bytes from)
     return bytes_view(at, from.len);
 }
 
-/* Write positions in the block that multishard_new() has laid out. */
+/* The positions at which to write next, in the block that multishard_new() has laid out. */
 struct filling {
     uint64_t *hash;
     struct bytes *view;
@@ -811,7 +811,7 @@ void multishard__start(struct worker *w, struct conn *c, const struct multishard
         begin(w, t);
     } else {
         t->pend = *plan->pend;
-        try_later(w, t); /* It starts once there is mailbox space. */
+        try_later(w, t); /* The transaction starts once there is mailbox space. */
     }
 }
 

@@ -14,12 +14,12 @@ struct multishard_call { /* One command of a write batch (write_batch.c). */
  * keys are in argument order. multishard__start() copies the arguments and keys. */
 struct multishard_plan {
     const struct request *rq;
-    struct bytes *const *argv; /* A shard whose argc is 0 has no part. */
+    struct bytes *const *argv; /* A shard whose argc is 0 is not involved. */
     const uint32_t *argc;
     uint64_t *const *hashes; /* NULL for a command about all keys. */
     uint16_t *const *slots;
     const uint32_t *keys;
-    struct merge *merge;  /* The transaction takes ownership of it. */
+    struct merge *merge;  /* The transaction takes ownership of the merge. */
     const uint32_t *pend; /* An existing reply placeholder, or NULL to create one. */
     /* Mask of the shards that have already counted this read's hits and misses. */
     uint64_t counted;
@@ -28,14 +28,16 @@ struct multishard_plan {
     uint32_t calls;
 };
 void multishard__start(struct worker *w, struct conn *c, const struct multishard_plan *plan);
-/* Prefetches a part that has arrived in a SCHED message. multishard__arrive() then queues it, in
- * order with the sender's other requests. */
+/* Prefetches this shard's share of a transaction, which has arrived in a SCHED message.
+ * multishard__arrive() then queues the share, in order with the sender's other requests. */
 void multishard__prefetch(const struct tx_part *p);
 void multishard__arrive(struct worker *w, const struct queued *q);
 void multishard__answered(struct worker *w, struct multishard *t);
-/* Replaces a part's answer with OUTCOME_UNKNOWN, because the WAL that it waited for has failed. */
+/* Replaces one shard's answer with OUTCOME_UNKNOWN, because the WAL that it waited for has
+ * failed. */
 void multishard__outcome_unknown(struct multishard *t, uint32_t shard);
-void multishard__publish(struct worker *w); /* Wakes the workers that w has posted to. */
+/* Wakes the workers to which w has sent a transaction's RUN or CANCEL. */
+void multishard__publish(struct worker *w);
 /* True if one of c's transactions in flight uses this key. A transaction may be refused and
  * retried, so a later request that shares a key must wait for its answer. */
 bool multishard__has_key(const struct worker *w, const struct conn *c, uint64_t hash);
@@ -54,8 +56,8 @@ bool multishard__is_alone(const struct worker *w, const struct conn *c);
 void multishard__make_alone(struct worker *w, struct conn *c);
 
 /* ---- split.c: splitting a command by the shards of its keys */
-/* Returns true if it has handled the request: it has started it on several shards, or stalled c.
- * Returns false if the whole request belongs to *shard_out. */
+/* Returns true if the request was started on several shards, or c was stalled. Returns false if
+ * the whole request belongs to *shard_out. */
 __attribute__((noinline)) bool split__keys(struct worker *w, struct conn *c, struct request *rq,
                                            uint32_t *shard_out);
 __attribute__((noinline)) bool split__everywhere(struct worker *w, struct conn *c,
@@ -105,13 +107,13 @@ void gather__settle(struct worker *w);
 void gather__drop_all(struct conn *c); /* Frees the reads of a closing connection. */
 /* Resumes c's reads after one that was retried has finished, at time now_ms. */
 COLD void gather__go_on(struct worker *w, struct conn *c, int64_t now_ms);
-/* Wraps an error as a part's answer. The result is valid until the next call. */
+/* Wraps an error as one shard's answer. The result is valid until the next call. */
 struct bytes gather__failed(struct bytes error);
 
 /* ---- write_batch.c: the writes of one pipeline as one transaction */
 bool write_batch__may(const struct worker *w, const struct request *rq);
-/* rq must be in the batch. Returns true if it has started rq with the writes after it, or
- * stalled c. Returns false if rq should be sent alone. */
+/* Returns true if rq was started together with the writes after it, or c was stalled. Returns
+ * false if rq should be sent alone. rq must be in the worker's batch. */
 bool write_batch__start(struct worker *w, struct conn *c, struct request *rq);
 /* Notes that a write batch has ended, and whether it had to wait for key locks. */
 void write_batch__ended(const struct worker *w, bool waited);
@@ -134,8 +136,8 @@ void wait__add_keys(struct worker *w, struct wait *wait, const struct request *r
 bool wait__must(const struct worker *w, const struct wait *wait);
 void wait__queue(struct worker *w, const struct wait *wait, wait_run *run, void *job);
 void wait__granted(struct worker *w, struct sched_entry *e);
-/* These two return true if the request was queued for locks, or c was stalled. Call them only
- * while the scheduler is not empty. */
+/* These two functions return true if the request was queued for key locks, or c was stalled.
+ * Call them only while the scheduler is not empty. */
 COLD bool wait__here(struct worker *w, struct conn *c, const struct request *rq);
 COLD bool wait__peer(struct worker *w, const struct queued *q);
 

@@ -21,7 +21,7 @@ static struct {
     _Alignas(64) atomic_bool taken;
 } right;
 
-/* ---- the right to roam */
+/* ---- The right to roam: to wait for more shards in the middle of a script */
 
 static bool try_right(struct worker *w)
 {
@@ -55,8 +55,8 @@ bool script__take_right_soon(struct worker *w)
     return true;
 }
 
-/* Takes the right in the middle of a script. Returns false if the script blocks another thread
- * or has waited too long. */
+/* Takes the right to roam in the middle of a script. Returns false if the script blocks another
+ * thread or has waited too long. */
 static bool take_right_inside(struct worker *w, bool may_repeat)
 {
     assert(!w->script.again);
@@ -71,8 +71,8 @@ static bool take_right_inside(struct worker *w, bool may_repeat)
 
 /* ---- callbacks for a running script */
 
-/* Called before a script's first effect. In a TXN sandbox it needs no right, because it may use
- * only its declared keys. */
+/* Called before a script's first effect. In a TXN sandbox the script needs no right to roam,
+ * because it may use only its declared keys. */
 static bool script_commits(struct shard *s)
 {
     struct worker *w = worker_self();
@@ -95,7 +95,7 @@ static bool script_widen(struct shard *s, uint64_t shards, bool may_repeat)
     return true;
 }
 
-/* ---- around a script that begins on one shard */
+/* ---- Before and after a script that begins on one shard */
 
 static void end_widened(struct worker *w, struct gate *gate_out)
 {
@@ -120,7 +120,7 @@ bool script__end_here(struct worker *w)
 }
 
 /* True if MONITOR is active. A restarted script would show its commands twice, so scripts then
- * take the right in advance. */
+ * take the right to roam in advance. */
 static bool is_monitored(void)
 {
     return atomic_load_explicit(&node.monitors, memory_order_relaxed) != 0;
@@ -174,15 +174,16 @@ static void run_in_place(struct worker *w, struct conn *c, struct request *rq, u
 }
 
 /* True if the script may publish to a subscriber. Messages stay in order only if they leave
- * through one worker, so its home must then be the connection's worker, as for PUBLISH. */
+ * through one worker, so the script must then start on the connection's worker, as PUBLISH does. */
 static bool may_be_heard(const struct request *rq)
 {
     return unlikely(atomic_load_explicit(&push_channels, memory_order_relaxed) != 0) &&
            (rq->spec->flags & MAY_WRITE);
 }
 
-/* A thread inside a script cannot run its parts of transactions, which a roaming script may wait
- * for. So a script runs directly on this thread only if its own shard has no key locks. */
+/* A thread inside a script cannot run its shard's share of multi-shard transactions, and a
+ * script that needs more shards may wait for those. So a script runs directly on this thread
+ * only if the thread's own shard has no key locks. */
 static void place(struct worker *w, struct conn *c, struct request *rq, uint64_t shards)
 {
     uint32_t shard = shards == 0 ? w->index : (uint32_t)__builtin_ctzll(shards);

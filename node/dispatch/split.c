@@ -93,8 +93,8 @@ bool split__keys(struct worker *w, struct conn *c, struct request *rq, uint32_t 
     if ((rq->argc - first) % step != 0 || w->shard.count == 1) return false;
     split__count(w, rq, &d);
     *shard_out = d.only;
-    /* After optimistic reads in flight, it must finish in order with them, even if its keys are
-     * on one shard. */
+    /* Behind optimistic reads in flight, the request must finish in order with them, even if its
+     * keys are on one shard. */
     bool in_order = config.strict_order && c->gathers_count > 0, reads = gather__may(rq);
     if (d.used <= 1 && !in_order) return false;
     if (backpressure__must_wait_for_parts(w, c, d.keys)) return true;

@@ -6,13 +6,13 @@
 #include "node/worker.h"
 
 struct step {
-    uint64_t shards; /* Mask of the shards that it needs; never 0. */
+    uint64_t shards; /* Mask of the shards that the step needs; never 0. */
     bool writes;
-    bool here; /* Run it on the connection's thread, even if its one shard is busy. */
+    bool here; /* Run the step on the connection's thread, even if its one shard is busy. */
     /* Does the work, on any worker's thread. w is that thread's worker. */
     void (*run)(struct step *s, struct worker *w, struct reply *reply);
-    /* Called before the step waits or goes to another thread. It must copy what it has borrowed
-     * from the request. */
+    /* Called before the step waits or goes to another thread. The callback must copy any data
+     * that the step has borrowed from the request. */
     void (*detach)(struct step *s);
     /* Called at the end on the connection's thread, even if the connection has closed or an
      * error was replied instead of calling `run`. */

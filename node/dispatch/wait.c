@@ -6,7 +6,7 @@
 /* The most waiting commands of one local connection; beyond that it is not parsed until they
  * have run. The mailboxes' credit bounds those from other workers. */
 #define WAITS_MAX 64u
-/* A larger request is queued only if no other of its connection waits. */
+/* A larger request is queued only if no other request of its connection waits. */
 #define WAIT_BYTES_MAX (64u << 10)
 
 struct parked {
@@ -75,7 +75,7 @@ void wait__granted(struct worker *w, struct sched_entry *e)
     mem_free(MEM_REPLY, waiter, sizeof *waiter);
 }
 
-/* ---- one request */
+/* ---- Queueing a single request for its key locks */
 
 /* A waiting request. Its argv follows, and then the arguments' bytes unless they are in q.block. */
 struct job {

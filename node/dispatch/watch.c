@@ -7,7 +7,7 @@
 
 #define NO_MEMORY "OOM out of memory: the allocator refused to watch these keys"
 
-/* ---- unwatching */
+/* ---- Dropping a connection's watches */
 
 /* Queues an unwatch for another shard, to be sent when there is mailbox space. A delay is
  * harmless, because watcher numbers are never reused. */
@@ -73,7 +73,7 @@ bool watch__may_send(const struct worker *w)
     return false;
 }
 
-/* ---- watching */
+/* ---- Registering watched keys on their shards */
 
 static struct bytes watch_here(struct worker *w, uint64_t watcher, uint8_t db,
                                const struct bytes *keys, uint32_t count)
@@ -87,7 +87,8 @@ void multi__take_watch(struct worker *w, uint32_t from, const struct msg_request
     assert(worker_is_self(w) && r->argc > 0 && r->hash % SHARDS_MAX == from);
     struct arena_mark mark = arena_mark(&w->args);
     struct bytes *keys = arena_alloc(&w->args, r->argc * sizeof *keys);
-    /* Run pending transaction parts first, because the client may have seen their other parts. */
+    /* First run this shard's pending shares of multi-shard transactions, because the client may
+     * have seen their effects on other shards. */
     multishard_take_posts(w);
     message__read_args(r->block, keys, r->argc);
     struct bytes answer = watch_here(w, r->hash, r->db, keys, r->argc);

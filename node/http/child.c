@@ -1,5 +1,6 @@
-/* node/http/child.c: starts the moonctl that lies beside this program, and collects what it prints. child.h names the threads.
- * posix_spawn() shares the address space until the exec, so a node with much memory copies no page tables. */
+/* node/http/child.c: starts the moonctl that lies beside this program, and collects what it
+ * prints. One thread runs the child, and any thread may describe or cancel it. posix_spawn()
+ * shares the address space until the exec, so a node with much memory copies no page tables. */
 #include "node/http/child.h"
 
 #include <errno.h>
@@ -17,22 +18,22 @@
 
 #define ARGS_MAX 24u
 #define VARIABLES_MAX 64u
-#define PRINTED_BYTES_MAX (1u << 20) /* For each stream; the rest is dropped. */
+#define PRINTED_BYTES_MAX (1u << 20) /* Kept per output stream; the rest is dropped. */
 #define CHECK_MS 100
-#define GRACE_MS 10000 /* Between the request to stop and SIGKILL. */
+#define GRACE_MS 10000 /* Time between the request to stop and SIGKILL. */
 
 enum { OUTPUT, MESSAGES, STREAMS };
 
 struct child {
     const char *action;
-    struct buf words, password; /* Strings, each with its zero byte. */
+    struct buf words, password; /* NUL-terminated strings, one after another. */
     atomic_bool cancelled;
-    pthread_mutex_t lock; /* It guards the rest. */
+    pthread_mutex_t lock; /* Guards the fields below. */
     int64_t started_ms, ended_ms;
     int exit_code;
     struct buf printed[STREAMS];
-    size_t
-        line_start; /* The last line of MESSAGES begins here. It has no newline while it shows progress. */
+    /* Where the last line of MESSAGES begins. That line has no newline while it shows progress. */
+    size_t line_start;
 };
 
 static int64_t wall_ms(void)
@@ -83,7 +84,7 @@ void child_set_password(struct child *c, struct bytes password)
     buf_add_byte(&c->password, 0);
 }
 
-/* ---- starting */
+/* ---- Starting the process */
 
 static void find_moonctl(char *path, size_t cap)
 {
@@ -93,7 +94,8 @@ static void find_moonctl(char *path, size_t cap)
     memcpy(slash != NULL ? slash + 1 : path, "moonctl", sizeof "moonctl");
 }
 
-/* The child gets what it needs for S3 and temporary files. A login in the node's own environment must not reach it. */
+/* Passes on the environment variables that the child needs for S3 and temporary files. Login
+ * credentials in the node's own environment must not reach the child. */
 static void choose_variables(struct child *c, char **out)
 {
     static char progress[] = "MOONCTL_PROGRESS=yes";
@@ -108,7 +110,8 @@ static void choose_variables(struct child *c, char **out)
     out[count] = NULL;
 }
 
-/* Returns 0 or an errno. The child starts with default signals, and with no descriptor of the node. */
+/* Starts the child, with default signal handling and none of the node's descriptors. Returns 0
+ * or an errno. */
 static int spawn(struct child *c, char *path, const int *write_ends, pid_t *pid_out)
 {
     char *argv[ARGS_MAX] = {path}, *variables[VARIABLES_MAX];
@@ -137,9 +140,10 @@ static int spawn(struct child *c, char *path, const int *write_ends, pid_t *pid_
     return error;
 }
 
-/* ---- running */
+/* ---- Collecting the child's output until it ends */
 
-/* Returns false at the end of the stream. A carriage return begins a line of progress, which replaces the one before it. */
+/* Reads output of the child. Returns false at the end of the stream. A carriage return begins a
+ * line of progress, which replaces the one before it. */
 static bool collect(struct child *c, int stream, int fd)
 {
     uint8_t data[4096];
@@ -209,7 +213,7 @@ void child_run(struct child *c, int64_t deadline_ms)
     pthread_mutex_unlock(&c->lock);
 }
 
-/* ---- from other threads */
+/* ---- Functions that other threads may call */
 
 void child_cancel(struct child *c)
 {

@@ -1,5 +1,5 @@
-/* node/http/child.h: one run of moonctl as a child process of the node. One thread builds and runs it; meanwhile any thread may
- * describe or cancel it. */
+/* node/http/child.h: one run of moonctl as a child process of the node. One thread builds and
+ * runs the child; meanwhile any thread may describe or cancel it. */
 #ifndef MOON_NODE_HTTP_CHILD_H
 #define MOON_NODE_HTTP_CHILD_H
 
@@ -15,7 +15,8 @@ void child_add(struct child *c, const char *fmt, ...) PRINTF_LIKE(2, 3);
 /* The password travels in the environment, which other users of the machine cannot read. */
 void child_set_password(struct child *c, struct bytes password);
 
-/* Returns when the process has ended. It is told to stop at the deadline, when it is cancelled, and when the node stops. */
+/* Runs the process and returns when it has ended. The process is told to stop at the deadline,
+ * when the run is cancelled, and when the node stops. */
 void child_run(struct child *c, int64_t deadline_ms);
 void child_cancel(struct child *c);
 bool child_has_ended(struct child *c);

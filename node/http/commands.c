@@ -124,8 +124,7 @@ bool http__cover_cluster(struct exchange *x)
     return http__good_reply(x, &reply);
 }
 
-/* This waits for the reply to SELECT, so that no command runs in database 0 after SELECT has
- * failed. */
+/* Waits for the reply to SELECT, so that no command runs in database 0 after SELECT has failed. */
 bool http__select_db(struct exchange *x)
 {
     char number[NUM_I64_TEXT_MAX];

@@ -16,7 +16,7 @@ enum ws_opcode {
 enum ws_parsed { WS_WHOLE, WS_PARTIAL, WS_MALFORMED, WS_TOO_BIG };
 struct ws_frame {
     uint8_t opcode;
-    bool last; /* It is the last frame of its message. */
+    bool last; /* The frame is the last of its message. */
     struct bytes payload;
     size_t wire_bytes;
 };

@@ -42,7 +42,8 @@ static bool charge(double *bucket, double ms, double burst_ms, bool forced)
     return fits;
 }
 
-/* ---- failed logins. Behind a proxy all users share an address, so the name counts too. Sessions are not affected. */
+/* ---- Limiting failed logins. Behind a proxy all users share an address, so the limit is per
+ * address and user name. Existing sessions are not affected. */
 
 static double *login_bucket_of(const struct exchange *x)
 {
@@ -74,8 +75,8 @@ static struct bytes next_item(const char **list)
     return item;
 }
 
-/* This prevents DNS rebinding: the owner of another name could point it at this machine, and
- * that site's pages would then have the console's origin. */
+/* Checking the host prevents DNS rebinding: the owner of another name could point it at this
+ * machine, and that site's pages would then have the console's origin. */
 static bool is_known_host(const struct exchange *x, struct bytes name)
 {
     char text[256], own[256] = "";

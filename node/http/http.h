@@ -16,7 +16,8 @@ extern struct http_opts {
     uint32_t port, bind_count;
     char bind[CONFIG_BIND_MAX][64];
     bool tls;
-    /* The user has set the port. Otherwise the node runs without it if it is taken. */
+    /* The user has set the port. If not, and the default port is in use, the node runs without
+     * an admin port. */
     bool asked_for;
     char backup_url[512]; /* A folder or s3://bucket/prefix. */
     char secret[256];     /* The setting console-auth-secret; empty if there is none. */

@@ -26,13 +26,14 @@ struct http_stream {
     bool loopback, serves_probe;
     /* A hash of the name of the user whose request is in progress, or 0. */
     _Atomic uint64_t holder;
-    /* It is 0 while a worker serves the connection. A full port closes the connection that has
-     * been idle longest. */
+    /* When the connection became idle, or 0 while a worker serves it. At the connection limit,
+     * the port closes the connection that has been idle longest. */
     _Atomic int64_t idle_since_ms;
 };
 
 struct http_credentials {
-    /* HTTP_SECRET knows console-auth-secret and acts as the default user. HTTP_NODE is the node itself, which may do everything. */
+    /* How a client is authenticated. With HTTP_SECRET it knows console-auth-secret and acts as
+     * the default user. HTTP_NODE is the node itself, which may do everything. */
     enum { HTTP_ANONYMOUS, HTTP_PASSWORD, HTTP_SECRET, HTTP_NODE } kind;
     char user[256];
     char password_hash[SHA256_TEXT];
@@ -47,13 +48,13 @@ struct exchange {
     struct http_credentials who;
     json_t *json;             /* The body of a POST, which is always an object. */
     struct link upstream;     /* The connection to a worker, logged in as `who`. */
-    int64_t deadline_ms;      /* Replies must arrive by then. */
+    int64_t deadline_ms;      /* The deadline for the worker's replies. */
     struct buf headers, body; /* The response being built. */
     bool cacheable, streaming;
     bool keep_alive; /* The response was sent, and another request may follow. */
 };
 
-/* ---- server.c */
+/* ---- The clock, waiting and connection limits (server.c) */
 int64_t http__now_ms(void);
 /* Waits for up to two sockets. Returns 1 if one is ready, 0 at the deadline, and -1 if the node
  * is stopping. */
@@ -64,8 +65,9 @@ int http__poll(struct pollfd *fds, uint32_t count, int64_t deadline_ms);
 bool http__enter(struct http_stream *s, const char *user);
 void http__leave(struct http_stream *s);
 
-/* ---- stream.c. These return false if the connection can no longer be used. */
-/* It may succeed without adding to s->in. */
+/* ---- Socket I/O (stream.c). These functions return false if the connection can no longer be
+ * used. */
+/* Receives input. The call may succeed without adding to s->in. */
 bool http__receive(struct http_stream *s, int64_t deadline_ms);
 bool http__send(struct http_stream *s, struct bytes data);
 bool http__peer_left(const struct http_stream *s);
@@ -74,7 +76,7 @@ void http__finish(struct http_stream *s); /* Frees everything but the descriptor
 /* ---- routes.c. Reads and answers one request. Returns true if another may follow. */
 bool http__exchange(struct http_stream *s);
 
-/* ---- response.c */
+/* ---- Sending responses (response.c) */
 #define HTTP_JSON "application/json"
 #define HTTP_TEXT "text/plain; charset=utf-8"
 void http__respond(struct exchange *x, int status, const char *type, struct bytes body);
@@ -92,12 +94,13 @@ bool http__guard(struct exchange *x);
 bool http__may_try_login(struct exchange *x);
 void http__count_failed_login(const struct exchange *x);
 bool http__log_in(struct exchange *x); /* Opens x->upstream as the user whom the request names. */
-bool http__select_db(struct exchange *x);     /* Applies "db" and "scope" of the body. */
-bool http__cover_cluster(struct exchange *x); /* Acts as "scope": "cluster" does. */
+bool http__select_db(struct exchange *x); /* Applies "db" and "scope" of the body. */
+/* Has the effect of "scope": "cluster" in the body. */
+bool http__cover_cluster(struct exchange *x);
 /* Returns true if the request had a session that has since ended. */
 bool http__session_is_over(const struct exchange *x);
 
-/* ---- upstream.c */
+/* ---- The connection to a worker, over which commands run (upstream.c) */
 enum http_admission { HTTP_ADMITTED, HTTP_DENIED, HTTP_PROTECTED, HTTP_UNAVAILABLE };
 /* Opens x->upstream as x->who. If it returns HTTP_UNAVAILABLE, it has sent the response. */
 enum http_admission http__connect(struct exchange *x);
@@ -131,10 +134,11 @@ void http__take_sample(struct worker *w, int64_t now_ms);
 /* ---- files.c. Returns an embedded file, or nothing if there is none of that name. */
 struct bytes http__embedded(const char *path);
 
-/* ---- operation.c. The main thread calls this when all connections have ended; it waits for moonctl. */
+/* ---- operation.c. Waits for moonctl to end. The main thread calls this when all connections
+ * have ended. */
 void http__end_operation(void);
 
-/* ---- the handlers of routes.c */
+/* ---- The request handlers that routes.c calls */
 typedef void http_handler(struct exchange *x);
 http_handler http__sample;
 http_handler http__health, http__ready, http__metrics, http__file, http__to_console,

@@ -10,7 +10,7 @@
 #include "shard/base/rng.h"
 #include "shard/rt/cipher.h"
 
-#define SESSIONS_MAX 1024u /* One more session ends the oldest. */
+#define SESSIONS_MAX 1024u /* Beyond this, a new session ends the oldest. */
 /* The name includes the port, because browsers share cookies between the ports of a host. */
 #define COOKIE_NAME "moon_session_%u"
 
@@ -64,7 +64,7 @@ bool http__session_is_over(const struct exchange *x)
 
 /* ---- credentials of a request */
 
-/* The time that this takes does not depend on where the texts differ. */
+/* Compares two secrets in a time that does not depend on where they differ. */
 static bool same_secret(struct bytes a, struct bytes b)
 {
     char hash_a[SHA256_TEXT], hash_b[SHA256_TEXT];
@@ -76,7 +76,8 @@ static bool same_secret(struct bytes a, struct bytes b)
     return differs == 0;
 }
 
-/* A signed token is `name.signature`. The signature is HMAC-SHA256(secret, name) in base64url without padding. */
+/* A signed token is `name.signature`. The signature is HMAC-SHA256(secret, name) in base64url
+ * without padding. */
 static bool is_signed(struct bytes token)
 {
     const uint8_t *dot = token.len > 0 ? memrchr(token.data, '.', token.len) : NULL;
@@ -87,7 +88,7 @@ static bool is_signed(struct bytes token)
     cipher_hmac(bytes_of(http_opts.secret), name, mac);
     buf_init(&expected, MEM_CONN);
     base64_encode(&expected, bytes_view(mac, sizeof mac));
-    expected.len--; /* 32 bytes have one character of padding. */
+    expected.len--; /* Drop the one padding character of 32 bytes in base64. */
     for (uint8_t *c = expected.data; c < expected.data + expected.len; c++)
         *c = *c == '+' ? '-' : *c == '/' ? '_' : *c;
     bool same = same_secret(buf_bytes(&expected), bytes_view(dot + 1, token.len - name.len - 1));

@@ -208,8 +208,8 @@ static void add_durations(struct buf *out)
 
 void http__metrics(struct exchange *x)
 {
-    x->policy.auth_required =
-        false; /* console-auth-required leaves /metrics to admin-metrics-login. */
+    /* console-auth-required does not cover /metrics; admin-metrics-login does. */
+    x->policy.auth_required = false;
     if (!x->policy.metrics_login) x->who.kind = HTTP_NODE;
     if (x->policy.metrics_login ? !http__log_in(x) : http__connect(x) != HTTP_ADMITTED) return;
     struct buf text;

@@ -1,8 +1,10 @@
-/* node/http/operation.c: /api/v1/operation, by which the console rebalances, fails over, drains, backs up and restores.
+/* node/http/operation.c: /api/v1/operation, by which the console rebalances, fails over, drains,
+ * backs up and restores. moonctl does these things already, so the node runs it as a child
+ * process, logged in as the user who asked. The request chooses from a table of actions; it
+ * never names a program, a host or a folder.
  *
- * moonctl does these things already, so the node runs it as a child process, logged in as the user who asked. The request
- * chooses from a table of actions; it never names a program, a host or a folder. A plan or a list runs on the thread of the
- * request. A change runs on a thread of its own, one at a time, and outlasts the request. */
+ * An action that only plans or lists runs on the thread of the request. An action that changes
+ * something runs on a thread of its own, one at a time, and outlasts the request. */
 #include "node/http/http_priv.h"
 
 #include <ctype.h>
@@ -17,8 +19,9 @@
 enum { PLACE = 1, BACKUP = 2, NODE = 4, ASKS = 8, ONLY_READS = 16 };
 static const struct action {
     const char *name, *words[2];
-    uint32_t
-        flags; /* What follows the words, and whether moonctl has --dry-run and --yes for it (ASKS). */
+    /* Says which arguments follow the action's words, and whether moonctl has --dry-run and
+     * --yes for the action (ASKS). */
+    uint32_t flags;
 } actions[] = {
     {"rebalance", {"slots", "rebalance"}, ASKS},      {"failover", {"failover"}, NODE | ASKS},
     {"drain", {"node", "drain"}, NODE | ASKS},        {"remove", {"node", "remove"}, NODE | ASKS},
@@ -26,12 +29,14 @@ static const struct action {
     {"list", {"backup", "list"}, PLACE | ONLY_READS}, {"restore", {"restore"}, BACKUP | ASKS},
 };
 
-/* The newest change. The lock guards the pointer; a child that runs is never replaced. */
+/* The newest run that changes something. The lock guards the pointer; a running child is never
+ * replaced. */
 static struct child *current;
 static pthread_t current_thread;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 
-/* moonctl checks the rights for what it does. This check is for starting a process at all, and for reading what it prints. */
+/* Checks the user's right to start moonctl at all and to read what it prints. The rights for
+ * what moonctl then does are checked when it does it. */
 static bool may_operate(struct exchange *x)
 {
     struct resp_value reply;
@@ -100,7 +105,8 @@ static void add_tls(struct child *c, const struct tls_opts *t)
     child_add(c, "--key=%s", has_own ? t->client_key : t->key);
 }
 
-/* The address comes from CLUSTER NODES, so the user's password goes to members only. An empty id means this node. */
+/* Adds a member's address to moonctl's arguments. The address comes from CLUSTER NODES, so the
+ * user's password goes to members only. An empty id means this node. */
 static bool add_member(struct exchange *x, struct child *c, struct bytes id)
 {
     struct resp_value nodes;
@@ -160,7 +166,8 @@ static bool add_login(struct exchange *x, struct child *c)
         return http__refuse(x, 403, "This action needs the password that you logged in with.");
     }
     child_add(c, "--user=%s", x->who.user);
-    child_set_password(c, password.len > 0 ? password : BYTES_LIT("-")); /* nopass takes any. */
+    /* A user with nopass accepts any password. */
+    child_set_password(c, password.len > 0 ? password : BYTES_LIT("-"));
     return true;
 }
 
@@ -180,7 +187,7 @@ static bool add_words(struct exchange *x, struct child *c, const struct action *
     return add_target(x, c, a) && add_login(x, c);
 }
 
-/* ---- the routes */
+/* ---- The request handlers */
 
 static void add_answer(struct exchange *x, struct child *c)
 {
@@ -221,7 +228,7 @@ static void forget_current(void)
     current = NULL;
 }
 
-/* Takes the child. */
+/* Takes ownership of the child. */
 static void start_change(struct exchange *x, struct child *c, const struct action *a)
 {
     pthread_mutex_lock(&lock);

@@ -67,7 +67,8 @@ void http_request_free(struct http_request *r)
     work_memory_release(&r->memory);
 }
 
-/* The parser reports the end of the head before it takes the head's last LF. Returns 0 or a status. */
+/* Runs the strict checks (strict.h), and returns 0 or an HTTP status. Note that the parser
+ * reports the end of the head before it consumes the head's last LF. */
 static int check_strictly(struct http_request *r, bool in_head, struct bytes used)
 {
     if (in_head) {

@@ -30,11 +30,11 @@ void http_request_free(struct http_request *r);
  * 0, or the HTTP status with which to refuse the request. */
 MUST_CHECK int http_request_parse(struct http_request *r, struct buf *in);
 
-/* ---- once the head has been parsed */
+/* ---- Accessors, which are valid once the head has been parsed */
 struct bytes http_request_path(const struct http_request *r);
 /* Returns the host of the target if that is a whole URL, and otherwise the Host header. */
 struct bytes http_request_host(const struct http_request *r);
-/* It is empty if the header is missing. */
+/* Returns the header's value, which is empty if the header is missing. */
 struct bytes http_request_header(const struct http_request *r, const char *name);
 /* Returns true if a header that is a list, such as "gzip, br;q=0.9", has this item. */
 bool http_request_lists(const struct http_request *r, const char *header, const char *item);

@@ -9,8 +9,8 @@
 #define PUBLIC_BODY_BYTES_MAX (16u << 10)
 
 enum access {
-    /* A probe passes no checks: it may use any host name, and must not fail because of the rate
-     * limit. */
+    /* A health probe skips all checks: it may use any host name, and must not fail because of
+     * the rate limit. */
     PROBE,
     PUBLIC,
     USER,
@@ -24,7 +24,7 @@ static const struct route {
     {"/healthz", HTTP_GET, PROBE, http__health},
     {"/livez", HTTP_GET, PROBE, http__health},
     {"/readyz", HTTP_GET, PROBE, http__ready},
-    /* It checks the login itself, depending on a setting. */
+    /* The handler checks the login itself, depending on a setting. */
     {"/metrics", HTTP_GET, PUBLIC, http__metrics},
     {"/", HTTP_GET, PUBLIC, http__to_console},
     {"/ui", HTTP_GET, PUBLIC, http__to_console},
@@ -38,7 +38,8 @@ static const struct route {
     {"/api/v1/settings", HTTP_GET, USER, http__settings},
     {"/api/v1/operation", HTTP_GET, USER, http__operation_show},
     {"/api/v1/operation", HTTP_POST, USER, http__operation_begin},
-    {"/api/v1/operation", HTTP_DELETE, USER, http__operation_show}, /* It cancels first. */
+    /* With DELETE, the handler cancels the operation before it shows it. */
+    {"/api/v1/operation", HTTP_DELETE, USER, http__operation_show},
     {"/api/v1/sample", HTTP_POST, USER, http__sample},
     {"/api/v1/events", HTTP_GET, USER, http__events},
     {"/api/v1/ws", HTTP_GET, USER, http__websocket},

@@ -1,5 +1,6 @@
-/* node/http/sample.c: POST /api/v1/sample runs one step of loading or removing the sample data (shard/sample), with the rights of
- * the user who asks. It runs on the thread of the HTTP connection. */
+/* node/http/sample.c: POST /api/v1/sample runs one step of loading or removing the sample data
+ * (shard/sample), with the rights of the user who asks. It runs on the thread of the HTTP
+ * connection. */
 #include "node/http/http_priv.h"
 
 #include "shard/sample/sample.h"

@@ -15,8 +15,8 @@
 #include "shard/rt/tls.h"
 
 #define CONNECTIONS_MAX 256u
-/* A connection with a request in progress, a stream or a WebSocket cannot be closed to make
- * room. So these never get all places, and one user gets only a part of them. */
+/* The most connections that have a request in progress, a stream or a WebSocket. They cannot be
+ * closed to make room, so they must never fill all places, and one user gets only some of them. */
 #define HELD_MAX 224u
 #define HELD_BY_ONE_MAX 128u
 #define STACK_BYTES (2u << 20)
@@ -33,7 +33,7 @@ struct connection {
     struct http_stream stream;
 };
 
-/* The main thread writes this before the start, and the accepting thread afterwards. */
+/* The main thread writes this state before the start, and the accepting thread afterwards. */
 static struct {
     struct pollfd listeners[CONFIG_BIND_MAX + 1]; /* stop[0] follows the last listener. */
     uint32_t listener_count;
@@ -45,7 +45,8 @@ static struct {
     bool certificate_failed;
     struct connection connections[CONNECTIONS_MAX];
 } server;
-/* Keeps a connection from closing its descriptor while the thread that accepts ends it. */
+/* Keeps a connection's thread from closing its descriptor while the accepting thread shuts that
+ * connection down. */
 static pthread_mutex_t close_lock = PTHREAD_MUTEX_INITIALIZER;
 
 int64_t http__now_ms(void)

@@ -1,4 +1,5 @@
-/* node/http/settings.c: the settings of the admin port. */
+/* node/http/settings.c: the settings of the admin port. They are parsed at startup and by CONFIG
+ * SET. */
 #include "node/config/rows.h"
 #include "node/http/http.h"
 

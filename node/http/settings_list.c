@@ -1,5 +1,6 @@
-/* node/http/settings_list.c: /api/v1/settings, which says what each setting means. It runs on the thread of the request, and
- * reads only constant tables: the rows of node/config, and the manual's sentences, which the build embeds. It tells no value. */
+/* node/http/settings_list.c: /api/v1/settings, which says what each setting means. It runs on
+ * the thread of the request, and reads only constant tables: the directives of node/config, and
+ * the manual's sentences, which the build embeds. It reveals no setting's current value. */
 #include "node/config/rows.h"
 #include "node/http/http_priv.h"
 

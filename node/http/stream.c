@@ -32,7 +32,7 @@ static bool write_all(int fd, struct bytes data)
     return true;
 }
 
-/* It also sends any pending messages of the TLS handshake. */
+/* Encrypts and writes data, along with any pending messages of the TLS handshake. */
 static bool write_encrypted(struct http_stream *s, struct bytes text)
 {
     const char *why;
@@ -79,8 +79,8 @@ bool http__peer_left(const struct http_stream *s)
     return wait_for(s->fd, POLLRDHUP, 0);
 }
 
-/* This drains the input first. Closing with unread input resets the connection, and a peer that
- * is still sending would never see its refusal. */
+/* Drains the input first. Closing with unread input resets the connection, and a peer that is
+ * still sending would never see its refusal. */
 void http__finish(struct http_stream *s)
 {
     uint8_t dropped[READ_BYTES];

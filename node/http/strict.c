@@ -1,4 +1,5 @@
-/* The strict checks of a request's head and of chunked framing. They run on the thread of the connection. */
+/* The strict checks of a request's head and of chunked framing. They run on the thread of the
+ * connection. */
 #include "node/http/strict.h"
 
 #include <ctype.h>
@@ -102,7 +103,7 @@ struct http_fault http_check_head(struct bytes head)
     return fault;
 }
 
-/* ---- chunks */
+/* ---- Checking the framing of a chunked body */
 
 static bool take_size_byte(struct http_chunks *c, uint8_t byte)
 {

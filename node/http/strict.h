@@ -1,5 +1,7 @@
-/* node/http/strict.h: the rules of RFC 9112 that http-parser does not enforce. They see the same bytes as the parser, and a request
- * that breaks one is refused before it is used. So a proxy in front and this port cannot disagree on where a request ends. */
+/* node/http/strict.h: checks for the rules of RFC 9112 that http-parser does not enforce. The
+ * checks see the same bytes as the parser, on the HTTP connection's thread, and a request that
+ * fails one is refused before it is used. So a proxy in front and this port cannot disagree on
+ * where a request ends. */
 #ifndef MOON_NODE_HTTP_STRICT_H
 #define MOON_NODE_HTTP_STRICT_H
 
@@ -13,7 +15,7 @@ struct http_fault {
 /* `head` is the request line and the fields. */
 struct http_fault http_check_head(struct bytes head);
 
-struct http_chunks { /* It must be zeroed at the start of a chunked body. */
+struct http_chunks { /* The state of the check of a chunked body. It must start zeroed. */
     enum {
         CHUNK_START,
         CHUNK_SIZE,

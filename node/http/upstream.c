@@ -15,7 +15,7 @@
 #define PEER_CHECK_MS 500
 #define PARSED_BYTES_PER_MS (64u << 10)
 
-struct handover { /* The worker frees it. */
+struct handover { /* The message that hands a socket to a worker, which frees it. */
     struct inbox_link link;
     int fd;
     struct http_credentials who;
@@ -53,7 +53,8 @@ static void adopt(struct worker *w, const struct handover *h)
     atomic_fetch_add_explicit(&node.clients, 1, memory_order_relaxed);
     struct conn *c = conn__open(w, h->fd, CONN_UNIX);
     if (c == NULL) return;
-    c->flags &= ~(uint32_t)CONN_UNIX; /* From here on it has the address of the HTTP client. */
+    /* From here on the connection has the address of the HTTP client. */
+    c->flags &= ~(uint32_t)CONN_UNIX;
     c->flags |= CONN_ADMIN_PORT;
     memcpy(c->peer, h->peer, sizeof c->peer);
     memcpy(c->local, h->local, sizeof c->local);

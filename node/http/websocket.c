@@ -47,7 +47,7 @@ static void close_with(struct websocket *ws, enum close_code code, const char *r
     ws->closed = true;
 }
 
-/* ---- from the node */
+/* ---- Passing replies and pushes from the node to the browser */
 
 static void add_message(struct websocket *ws, const char *before, const struct resp_value *value,
                         const char *after)
@@ -113,7 +113,7 @@ static void read_node(struct websocket *ws)
     }
 }
 
-/* ---- from the browser */
+/* ---- Passing commands from the browser to the node */
 
 static void hold_memory(struct websocket *ws, size_t more)
 {

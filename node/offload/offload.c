@@ -145,7 +145,7 @@ static void claim_cold_keys(struct client *client, const struct request *rq)
     }
 }
 
-/* ---- admission */
+/* ---- The admission step, which stalls a request until its values are loaded */
 
 static void note_flags(struct conn *c, const struct request *rq, void *ctx)
 {
@@ -222,7 +222,7 @@ void offload__granted(struct claim *claim)
     conn_unblock(client->conn, CONN_WAIT_DISK);
 }
 
-/* ---- ending claims */
+/* ---- Ending claims, which unpins their values */
 
 static void end_claims(struct client *client, uint64_t now_ms)
 {
@@ -295,8 +295,8 @@ static bool conn_may_move(struct conn *c)
     return true;
 }
 
-/* Another shard may have freed memory, so cause a loop iteration. That checks, and arms the
- * timer again. */
+/* Another shard may have freed memory, so cause a loop iteration. The iteration checks memory
+ * and arms the timer again. */
 static void on_recheck(struct timer *t)
 {
     (void)t;

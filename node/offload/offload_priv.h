@@ -13,7 +13,7 @@
 struct claim {
     struct inbox_link link;
     struct claim *next;    /* Links the claims of one connection. */
-    struct client *client; /* Only the home worker may access it. */
+    struct client *client; /* Only the connection's own worker may access the client. */
     enum { CLAIM_ASKS, CLAIM_GRANTED, CLAIM_OVER } stage;
     uint32_t home, shard;
     uint32_t pinned, unready;
@@ -36,14 +36,14 @@ static inline struct offload *offload_of(const struct worker *w)
     return part_state(w, offload);
 }
 
-/* ---- claim.c */
+/* ---- Creating claims and sending them to shards (claim.c) */
 struct claim *claim__new(struct client *client, uint32_t home, uint32_t shard, uint64_t first);
 void claim__add(struct claim *claim, const struct db_key *key, uint64_t request);
 void claim__ask(struct claim *claim);
 void claim__end(struct claim *claim);
 void claim__take_all(struct worker *w);
 
-/* ---- offload.c */
+/* ---- Receiving claims back on the connection's worker (offload.c) */
 void offload__granted(struct claim *claim);
 
 #endif

@@ -9,7 +9,7 @@
 #define SET_CAP_MIN 4u
 #define CHAINS_MIN 8u
 
-/* ---- sets */
+/* ---- idset: a set of ids */
 
 static inline uint32_t place_of(uint64_t id, uint32_t cap)
 {
@@ -71,7 +71,7 @@ bool idset_drop(struct idset *s, uint64_t id)
     uint32_t mask = s->cap - 1, gap = (uint32_t)(e - s->at);
     for (uint32_t i = (gap + 1) & mask; s->at[i].id != 0; i = (i + 1) & mask) {
         uint32_t home = place_of(s->at[i].id, s->cap);
-        /* Moving it to the gap would put it before its home position. */
+        /* Moving this entry to the gap would put it before its home position. */
         if (((i - home) & mask) < ((i - gap) & mask)) continue;
         s->at[gap] = s->at[i];
         gap = i;
@@ -87,7 +87,7 @@ void idset_free(struct idset *s)
     *s = (struct idset){.count = 0};
 }
 
-/* ---- the book */
+/* ---- book: the hash table from names to sets of ids */
 
 /* Returns the chain for a hash. Chains beyond the largest power of two were split off from the
  * first ones. */

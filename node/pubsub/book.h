@@ -38,7 +38,8 @@ static inline const struct entry *idset_next(const struct idset *s, uint32_t *i)
     return NULL;
 }
 
-/* ---- book: it grows by one chain at a time, so no insertion has to rehash the whole table. */
+/* ---- book: the hash table. It grows by one chain at a time, so no insertion has to rehash all
+ * of it. */
 struct page {
     struct page *next;
     uint64_t hash; /* hash_bytes() of the name. */

@@ -18,10 +18,10 @@ static struct {
     bool posted;
     struct loop_post post;
 } outbox = {.lock = PTHREAD_MUTEX_INITIALIZER};
-static struct broadcast broadcast;   /* It belongs to the control thread. */
+static struct broadcast broadcast;   /* Only the control thread may access this state. */
 static _Atomic size_t arrived_bytes; /* Bytes received that worker 0 has yet to publish. */
 
-/* ---- sending */
+/* ---- Sending messages to other nodes */
 
 void cluster_publish(const struct worker *w, bool sharded, struct bytes channel,
                      struct bytes message)
@@ -60,7 +60,7 @@ static void take_outbox(struct loop_post *post, struct loop *l)
         if (batch[i].len > 0) broadcast_add(&broadcast, batch[i], i == 1);
 }
 
-/* ---- receiving */
+/* ---- Receiving messages from other nodes */
 
 struct arrival {
     struct cluster_answer answer;

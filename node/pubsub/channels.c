@@ -51,7 +51,8 @@ static void write_message(struct buf *wire, const struct page *p, const struct d
     reply_raw(&reply, d->payload);
 }
 
-/* Sends the message to a page's subscribers. Only its first byte depends on the protocol. */
+/* Sends the message to the subscribers of one channel or pattern. Only its first byte depends on
+ * the protocol. */
 static void tell_page(void *delivery, const struct page *p)
 {
     const struct delivery *d = delivery;
@@ -127,7 +128,7 @@ bool channel_run_in_script(struct shard *s, const struct request *rq, struct rep
     return true;
 }
 
-/* ---- module hooks */
+/* ---- Hooks that the worker calls (node/part.h) */
 
 static bool open_part(struct worker *w)
 {

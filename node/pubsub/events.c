@@ -96,7 +96,8 @@ static void on_event(void *ctx, const struct exec_event *e)
     tell(e, BYTES_LIT(""));
     struct bytes scope = scope_of(e->key.name);
     if (scope.len == 0) return;
-    struct exec_event inside = *e; /* Publish it again, on the channels of the key's workspace. */
+    /* Publish the event again, on the channels of the key's workspace. */
+    struct exec_event inside = *e;
     inside.key.name = scope_strip(e->key.name);
     tell(&inside, scope);
 }

@@ -1,6 +1,7 @@
-/* A text can match a pattern only if it has the pattern's literal head and tail. So one lookup
- * for each distinct pair of head and tail lengths finds all candidates. A pattern with wildcards
- * at both ends is a candidate for every text. */
+/* Finds the patterns that match a text; matcher.h says which threads may call it. A text can
+ * match a pattern only if it has the pattern's literal head and tail. So one lookup for each
+ * distinct pair of head and tail lengths finds all candidates. A pattern with wildcards at both
+ * ends is a candidate for every text. */
 #include "node/pubsub/matcher.h"
 
 #include "shard/base/glob.h"

@@ -23,7 +23,7 @@ static bool monitor_on(void)
     return unlikely(atomic_load_explicit(&node.monitors, memory_order_relaxed) != 0);
 }
 
-/* ---- formatting a line */
+/* ---- Formatting a command as a MONITOR line */
 
 static void add_quoted(struct buf *out, struct bytes arg)
 {
@@ -46,8 +46,8 @@ static void add_quoted(struct buf *out, struct bytes arg)
 
 static void add_line(struct worker *w, const char *from, uint8_t db, const struct request *rq)
 {
-    /* Scripts have CMD_SKIP_MONITOR only because Redis reports them separately, before their
-     * calls. They are shown. */
+    /* Scripts are shown despite CMD_SKIP_MONITOR. They have that flag only because Redis reports
+     * them separately, before their calls. */
     if (rq->spec->flags & CMD_ADMIN) return;
     if ((rq->spec->flags & CMD_SKIP_MONITOR) && rq->spec->spread != SPREAD_SCRIPT) return;
     struct buf *out = &monitors_of(w)->lines;
@@ -82,7 +82,7 @@ static void monitor_call(struct worker *w, const struct request *rq)
     add_line(w, "lua", rq->key.db, rq);
 }
 
-/* ---- delivery */
+/* ---- Delivering the lines to the monitoring connections */
 
 static void hear(struct worker *w, struct bytes lines)
 {
@@ -102,7 +102,7 @@ static void end_pass(struct worker *w)
     if (lines->cap > KEEP_BYTES) buf_free(lines);
 }
 
-/* ---- the monitoring connections */
+/* ---- Adding and removing monitoring connections */
 
 static bool monitor_is(const struct conn *c)
 {
@@ -150,7 +150,7 @@ static const struct cmd_spec rows[] = {
 
 const struct cmd_table monitor_cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
-/* ---- module hooks */
+/* ---- Hooks that the worker calls (node/part.h) */
 
 static bool open_part(struct worker *w)
 {

@@ -5,7 +5,7 @@
 #include "node/worker.h"
 #include "shard/exec/spec.h"
 
-/* ---- channels_cmd.c */
+/* ---- The pub/sub commands (channels_cmd.c) */
 void channel__publish(struct call *c); /* Runs PUBLISH. */
 void channel__spublish(struct call *c);
 

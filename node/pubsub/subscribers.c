@@ -15,7 +15,7 @@
 #include "node/push.h"
 #include "shard/base/hash.h"
 
-/* ---- names of one kind */
+/* ---- A table of subscribed names of one kind, such as channels or patterns */
 
 struct names {
     struct book book;
@@ -27,8 +27,8 @@ static bool is_matched(enum channel_kind kind)
     return kind == CHANNEL_PATTERN || kind == CHANNEL_KEYS;
 }
 
-/* Finds or creates a name's page. A page without subscribers is new. Returns NULL if memory runs
- * out. */
+/* Finds or creates a name's entry (book.h). An entry without subscribers is new. Returns NULL if
+ * memory runs out. */
 static struct page *open_name(struct names *n, enum channel_kind kind, uint64_t hash,
                               struct bytes name)
 {
@@ -148,12 +148,13 @@ void channels_each(enum channel_kind kind, void (*each)(void *ctx, struct bytes 
     }
 }
 
-/* ---- subscriptions */
+/* ---- Subscribing and unsubscribing a connection */
 
-struct subscribers {                   /* Per-worker state. */
-    struct names names[CHANNEL_KINDS]; /* Each page maps a connection's id to its index. */
+struct subscribers { /* Per-worker state. */
+    /* For each name, a map from a connection's id to its index. */
+    struct names names[CHANNEL_KINDS];
 };
-/* Per-connection state: the addresses of its pages in the worker's tables. */
+/* Per-connection state: the addresses of its names' entries in the worker's tables. */
 struct subscriptions {
     struct idset of[CHANNEL_KINDS];
     uint64_t waited; /* The conn.commands of the last request that channel_waits_once() delayed. */
@@ -223,7 +224,7 @@ enum channel_outcome channel_subscribe(struct conn *c, enum channel_kind kind, s
     return CHANNEL_NEW;
 }
 
-/* Removes c from page p and from the registry. The caller removes p from c's own set. */
+/* Removes c from the entry p and from the registry. The caller removes p from c's own set. */
 static void leave(struct conn *c, enum channel_kind kind, struct page *p)
 {
     (void)idset_drop(&p->who, c->id);
@@ -285,7 +286,7 @@ static void channel_leave_all(struct conn *c)
         channel_leave_kind(c, kind, NULL, NULL);
 }
 
-/* ---- module hooks */
+/* ---- Hooks that the worker calls (node/part.h) */
 
 /* The names are not counted, because other connections may share them. */
 static size_t conn_bytes(const struct conn *c)

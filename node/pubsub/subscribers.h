@@ -9,7 +9,7 @@
 
 enum channel_kind { CHANNEL_PLAIN, CHANNEL_PATTERN, CHANNEL_SHARD, CHANNEL_KEYS, CHANNEL_KINDS };
 
-/* ---- on c's own thread */
+/* ---- One connection's subscriptions. Call these functions on c's own thread. */
 enum channel_outcome { CHANNEL_NEW, CHANNEL_HAD, CHANNEL_NOMEM };
 enum channel_outcome channel_subscribe(struct conn *c, enum channel_kind kind, struct bytes name);
 bool channel_unsubscribe(struct conn *c, enum channel_kind kind, struct bytes name);
@@ -26,21 +26,22 @@ bool channel_any(const struct conn *c);
 /* If c has subscriptions, returns true at the first call for each of its requests. */
 bool channel_waits_once(struct conn *c);
 
-/* ---- totals over all workers, on any thread */
+/* ---- Totals over all workers. Any thread may call these functions. */
 uint64_t channels_total(enum channel_kind kind);
 uint64_t channel_subscribers(enum channel_kind kind, struct bytes name);
 void channels_each(enum channel_kind kind, void (*each)(void *ctx, struct bytes name), void *ctx);
 
-/* ---- delivery: any thread collects the audience, and each worker in it then finds its own
- * subscribers */
+/* ---- Delivery. Any thread may collect a message's audience: the workers that have subscribers.
+ * Each of those workers then finds its own subscribers. */
 struct audience {
     uint64_t subscribers, workers; /* The number of subscribers, and the mask of their workers. */
 };
 void audience_add(struct audience *a, enum channel_kind kind, uint64_t hash, struct bytes name);
 /* Adds the subscribers of the patterns or prefixes that match `text`. */
 void audience_add_matching(struct audience *a, enum channel_kind kind, struct bytes text);
-/* On w's thread: these two find pages that map each subscriber's connection id to its index. The
- * first returns NULL if the name has no subscriber on w. */
+/* These two functions find the entries (struct page, book.h) that map each subscriber's
+ * connection id to its index. Call them on w's thread. The first returns NULL if the name has no
+ * subscriber on w. */
 const struct page *subscribers_find(const struct worker *w, enum channel_kind kind, uint64_t hash,
                                     struct bytes name);
 void subscribers_matching(const struct worker *w, enum channel_kind kind, struct bytes text,

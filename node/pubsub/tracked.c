@@ -14,7 +14,7 @@
 struct shelf {
     _Alignas(64) pthread_mutex_t lock;
     struct book book; /* For each key, from a connection's id to its worker and index. */
-    uint64_t items;   /* Connection entries on all its pages. */
+    uint64_t items;   /* Number of (key, connection) pairs in `book`. */
     uint32_t at;      /* The next chain to trim. */
 };
 static struct shelf shelves[SHELVES] = {[0 ... SHELVES - 1] = {.lock = PTHREAD_MUTEX_INITIALIZER}};
@@ -38,7 +38,7 @@ uint64_t tracked_items(void)
     return atomic_load_explicit(&items, memory_order_relaxed);
 }
 
-/* ---- invalidating */
+/* ---- Sending invalidations to a key's readers */
 
 static inline uint64_t pack(const struct for_conn *c)
 {
@@ -71,7 +71,7 @@ static void tell(struct worker *w, const struct idset *who, struct bytes key, ui
     buf_free(&body);
 }
 
-/* Removes a page and returns its readers, which the caller must free. */
+/* Removes a key's entry and returns its readers, which the caller must free. */
 static struct idset take_page(struct shelf *s, struct page *p)
 {
     struct idset who = p->who;
@@ -128,7 +128,7 @@ void tracked_read(struct worker *w, const struct for_conn *who, struct bytes key
         tracked_trim(w);
 }
 
-/* ---- the size limit */
+/* ---- Keeping the table within tracking-table-max-keys */
 
 /* Invalidates an arbitrary key of this stripe. Returns false if it has none. */
 static bool trim_one(struct worker *w, struct shelf *s)
@@ -164,7 +164,7 @@ void tracked_trim(struct worker *w)
     }
 }
 
-/* ---- emptying the table: its pages are detached at once and freed in slices */
+/* ---- Emptying the table: its entries are detached at once and freed in slices */
 
 struct old_pages {
     struct old_pages *next;

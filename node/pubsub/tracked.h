@@ -18,7 +18,7 @@ void tracked_read(struct worker *w, const struct for_conn *who, struct bytes key
 void tracked_changed(struct worker *w, uint64_t hash, struct bytes key, uint64_t by);
 void tracked_trim(struct worker *w); /* Shrinks the table toward its limit by invalidating keys. */
 
-/* tracked_forget_all() empties the table without notifying any client, and moves its pages to
+/* tracked_forget_all() empties the table without notifying any client, and moves its entries to
  * `old`. tracked_free_some() frees them in slices, and returns true while more remain. */
 struct old_pages;
 struct tracked_old {

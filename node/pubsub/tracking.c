@@ -77,8 +77,8 @@ static void forget_keys(struct worker *w)
     task_wake(&w->shard.reactor.tasks, &trackings_of(w)->free_task);
 }
 
-/* Every shard flushes its own part, but only shard 0 reports it. That suffices, because a client
- * can read from the others only once all are done. */
+/* Every shard flushes its own keys, but only shard 0 reports the flush. That suffices, because a
+ * client can read from the others only once all are done. */
 static void tell_flushed(struct worker *w)
 {
     if (w->index != 0) return;
@@ -269,7 +269,8 @@ static struct change_seen *changes_of(struct worker *w, uint32_t *count_out)
         if (kept == 0 || !bytes_equal(list[kept - 1].key, list[i].key))
             list[kept++] = list[i];
         else if (list[kept - 1].by != list[i].by)
-            list[kept - 1].by = 0; /* Another client changed it too, so NOLOOP must not hide it. */
+            /* Another client changed the key too, so NOLOOP must not hide it. */
+            list[kept - 1].by = 0;
     }
     *count_out = kept;
     return list;
@@ -468,7 +469,7 @@ void tracking_leave(struct conn *c)
     conn_review(c);
 }
 
-/* ---- module hooks */
+/* ---- Hooks that the worker calls (node/part.h) */
 
 static bool free_old(struct task *t, uint32_t budget_us)
 {

@@ -17,7 +17,7 @@ enum tracking_how {
 };
 struct tracking { /* Per-connection state, which exists only while tracking is on. */
     uint32_t how;
-    bool scripts;       /* The reads of its scripts and EXECs are being tracked. */
+    bool scripts;       /* The reads of the connection's scripts and EXECs are being tracked. */
     struct for_conn to; /* The REDIRECT target. Its id is 0 if there is none. */
     /* CLIENT CACHING applies to the request after this value of conn.commands. */
     uint64_t caching_at;
@@ -38,8 +38,9 @@ struct tracking_news {
 };
 void tracking_hear_key(struct worker *w, struct bytes body);
 
-/* ---- tracking_cmd.c */
-/* Connections with tracking. One that turns it on is counted before the shards start to listen. */
+/* ---- Turning tracking on (tracking_cmd.c) */
+/* Number of connections with tracking on. A connection is counted before the shards start to
+ * report changes for it. */
 extern _Atomic uint64_t tracking_clients;
 /* Makes w's shard report its changes from now on. Call it on w's thread. */
 void tracking_listen(struct worker *w);

@@ -9,7 +9,7 @@
 #define RELOCATE_MS 500 /* Retry delay while the queue is in no database that clients can use. */
 /* Deadlines are on the wall clock, which may jump, so sleeps are limited. */
 #define SLEEP_MAX_MS 10000
-/* Deduplication ids are removed this much late, so that they go in batches. */
+/* Deduplication ids are removed this long after they are due, so that they go in batches. */
 #define FORGET_LATE_MS 1000
 #define ITEMS_PER_STEP 64u
 
@@ -60,8 +60,8 @@ static void arm(struct queue_alarm *a, int64_t at_ms)
 
 /* ---- handling deadlines */
 
-/* Finds the queue's key, since SWAPDB moves a queue without a commit. Returns false if it waits
- * to be freed, has expired, or is in a database that a full sync is still building. */
+/* Finds the queue's key, since SWAPDB moves a queue without a commit. Returns false if the queue
+ * waits to be freed, has expired, or is in a database that a full sync is still building. */
 static bool locate(struct queue_alarm *a, struct db_key *key)
 {
     const struct shard *s = a->shard;
@@ -205,7 +205,7 @@ static bool set_hooks(struct worker *w)
                                              .pushed = queue_trigger_schedule,
                                              .freeing = on_free,
                                              .is_split = is_split};
-    /* This is early enough, because no worker loads data before all are open. */
+    /* Setting the hooks here is early enough, because no worker loads data before all are open. */
     if (w->index == 0) queue_hooks = &hooks;
     return true;
 }

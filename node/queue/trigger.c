@@ -46,7 +46,7 @@ static struct bytes channel_of(struct exec *x, struct bytes key)
     return bytes_view(name, prefix.len + key.len);
 }
 
-/* ---- running a command */
+/* ---- Running a trigger's command */
 
 static void end_run(struct io_stream *s, int32_t err)
 {
@@ -142,7 +142,7 @@ void queue_trigger_detach(struct queue *q)
     q->trigger_run = NULL;
 }
 
-/* ---- scheduling */
+/* ---- Scheduling and firing triggers */
 
 static uint32_t depth_of_asker(void)
 {

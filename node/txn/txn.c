@@ -129,7 +129,7 @@ static void refuse(struct conn *c, const struct request *rq, const char *error)
     dispatch__reply_error(c, error);
 }
 
-/* ---- steps */
+/* ---- Running a request of the transaction as a step (node/dispatch/step.h) */
 
 static void detach(struct step *s)
 {
@@ -317,7 +317,7 @@ static void poll_hold(struct timer *timer)
 }
 
 /* Stalls a multi-document commit while searches are being repeated (node/dispatch/ask.h), and
- * then returns true. It waits for one release at most. */
+ * then returns true. The commit waits only until ask_releases() next increases. */
 static bool waits_for_searches(struct transaction *t)
 {
     if (t->draft.documents < 2) return false;
@@ -359,7 +359,7 @@ static void commit(struct transaction *t, const struct request *rq)
               (struct step){.run = commit_step, .shards = d->shards, .writes = d->written != 0});
 }
 
-/* ---- other requests */
+/* ---- The requests between BEGIN and COMMIT */
 
 /* Registers what a search or listing depends on. This comes before the read, so that no change
  * falls between the two. Returns false after refusing the request. */
@@ -542,7 +542,7 @@ static const struct cmd_spec rows[] = {
 
 const struct cmd_table txn_cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
-/* ---- module hooks */
+/* ---- Hooks that the worker calls (node/part.h) */
 
 void transactions_info(struct info_writer *w, const struct info_sums *t)
 {

@@ -51,7 +51,7 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
     return NULL;
 }
 
-/* ---- requests */
+/* ---- Admitting and rewriting the requests of a bound connection */
 
 static const char *confine(struct request *rq, struct bytes scope, struct arena *arena)
 {
@@ -188,7 +188,7 @@ static void cron(struct worker *w, int64_t now_ms)
     task_wake(&w->shard.reactor.tasks, &p->purge);
 }
 
-/* ---- module hooks */
+/* ---- Hooks that the worker calls (node/part.h) */
 
 static bool init(void)
 {

@@ -107,7 +107,7 @@ static void run_drop(struct exec *x)
     reply_ok(x->reply);
 }
 
-/* ---- on the connection's worker */
+/* ---- Subcommands that run on the connection's worker */
 
 static void run_auth(struct call *c)
 {

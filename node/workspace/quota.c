@@ -6,13 +6,14 @@
 #include "shard/exec/job.h"
 #include "shard/types/cold.h"
 
-/* A value takes more memory than its arguments, so a full workspace may be this far over. */
+/* A value takes more memory than its arguments, so a full workspace may exceed its quota by this
+ * much. */
 #define OVER_BYTES 4096
 #define SPARED_MAX 2048u /* A command with more arguments evicts nothing. */
 #define SECOND_NS UINT64_C(1000000000)
 
-/* A token bucket that holds one second's operations. It is stored as the time up to which it is
- * used. */
+/* Takes one operation from a token bucket that holds one second's operations. The bucket is
+ * stored as the time up to which it is used. */
 bool workspace__take_operation(const struct workspace *ws, uint64_t now_ns)
 {
     uint64_t cost_ns = SECOND_NS / (uint64_t)ws->def.quota[QUOTA_OPS];
@@ -27,7 +28,7 @@ bool workspace__take_operation(const struct workspace *ws, uint64_t now_ns)
     return true;
 }
 
-/* ---- keys and bytes */
+/* ---- The KEYS and BYTES quotas */
 
 /* Returns the database of the key that the command writes. COPY may name another one. */
 static uint8_t target_db(const struct exec *x)
@@ -90,9 +91,9 @@ static int64_t padding_of(struct exec *x)
 }
 
 /* Evicts one of the workspace's own keys for a write. Under an eviction policy a full workspace
- * acts as its own cache, but only about what the write needs may be evicted. So nothing is
- * evicted for a write that can never fit. Nor is it if the workspace is already far over its
- * quota, as after a lowered quota or a new index. The command's own keys are spared. */
+ * acts as its own cache, but may evict only about as much as the write needs. So nothing is
+ * evicted for a write that can never fit, or if the workspace is already far over its quota, as
+ * after a lowered quota or a new index. The command's own keys are spared. */
 static bool evict_own_key(struct exec *x, const struct workspace *ws, struct workspace_usage growth)
 {
     int64_t bytes = ws->def.quota[QUOTA_BYTES], keys = ws->def.quota[QUOTA_KEYS];
@@ -116,7 +117,7 @@ static bool fits(struct exec *x)
     for (uint32_t i = 1; i < x->argc; i++)
         growth.bytes += (int64_t)x->argv[i].len;
     if (ws == NULL || workspace_exceeded(ws, growth) == QUOTAS)
-        return true; /* It fits even if all its keys are new. */
+        return true; /* The write fits even if all its keys are new. */
     look_at_keys(x, at, &growth);
     while (workspace_exceeded(ws, growth) != QUOTAS && evict_own_key(x, ws, growth))
         continue;

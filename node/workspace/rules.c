@@ -115,7 +115,7 @@ static void info(struct rewrite *r)
 
 static const struct {
     void (*rewrite)(struct rewrite *r); /* NULL if the command runs as it was sent. */
-    cmd_run *run;                       /* If set, it replaces the command's own function. */
+    cmd_run *run; /* If set, this runs instead of the command's own function. */
 } rules[IN_WS_KINDS] = {
     [IN_WS_KEYS] = {keys, NULL},
     [IN_WS_FIRST] = {first, NULL},

@@ -45,7 +45,7 @@ static bool has_neighbour(const struct workspace_totals *totals, uint64_t at_ns)
     return false;
 }
 
-/* ---- charging, on the shard that ran the command */
+/* ---- Charging a workspace for time, on the shard that ran the command */
 
 static struct bytes scope_of_request(struct shard *s, const struct request *rq)
 {
@@ -92,7 +92,7 @@ void workspace__begin_charging(void)
     slowlog_tell_from(SLOW_NS, charge);
 }
 
-/* ---- waiting, on the connection's worker */
+/* ---- Delaying a workspace's requests, on the connection's worker */
 
 static bool is_in_debt(const struct workspace *ws, uint64_t now_ns)
 {

@@ -13,8 +13,8 @@ struct binding { /* The state of a bound connection. */
     /* The conn.commands last charged to the OPS quota, so that a stalled request is charged
      * once. */
     uint64_t charged;
-    uint64_t flush; /* The conn.commands of its sliced flush, or 0. */
-    bool waits;     /* It waits for a flush to end. */
+    uint64_t flush; /* conn.commands of the flush that this connection runs in slices, or 0. */
+    bool waits;     /* The connection waits for a flush to end. */
     bool waits_for_turn, is_counted;
 };
 static inline struct binding *workspace__binding(const struct conn *c)
@@ -34,7 +34,7 @@ struct workspace_worker {
     struct timer turn_timer;
 };
 
-/* ---- share.c */
+/* ---- Limiting each workspace's share of a worker's time (share.c) */
 extern uint32_t workspace__time_share; /* The workspace-time-share setting, in percent. */
 void workspace__begin_charging(void);
 /* Returns false if c must wait for its turn. Its request is then parsed again later. */
@@ -43,14 +43,14 @@ bool workspace__give_turns(struct task *t, uint32_t budget_us);
 void workspace__on_turn_timer(struct timer *t);
 void workspace__stop_waiting(struct conn *c);
 
-/* ---- flush.c */
+/* ---- Flushing a workspace in slices (flush.c) */
 void workspace__come_again(struct conn *c); /* Stalls c until conn_unblock(c, CONN_WAIT_ORDER). */
 /* Stalls c until the workspace's flush has ended. */
 void workspace__wait_for_flush(struct conn *c);
 void workspace__flush_closed(struct conn *c);
 void workspace__poll(struct timer *t);
 
-/* ---- rules.c */
+/* ---- Rewriting commands for a workspace (rules.c) */
 void workspace__init_rules(void);
 /* Adds the workspace's prefix to a request that workspace_allows(). Returns false if its keys
  * cannot be found among the arguments. */
@@ -61,7 +61,7 @@ struct cmd_spec *workspace__slice_spec(const struct cmd_spec *flush);
 /* True if the command counts toward the OPS quota. */
 bool workspace__is_operation(const struct cmd_spec *spec);
 
-/* ---- quota.c */
+/* ---- Enforcing quotas (quota.c) */
 bool workspace__take_operation(const struct workspace *ws, uint64_t now_ns);
 /* Runs the registered command with x->spec->id, unless it would exceed the KEYS or BYTES quota. */
 cmd_run workspace__run_within_quota;
@@ -69,7 +69,8 @@ cmd_run workspace__run_within_quota;
 cmd_run workspace__run_if_history_fits;
 
 admit_step workspace__add_id;
-/* Returns false if rq is a flush that must be admitted again later. It may have run one slice. */
+/* Returns false if rq is a flush that must be admitted again later. One slice of the flush may
+ * have run by then. */
 admit_step workspace__flush_in_slices;
 
 #endif

@@ -1,5 +1,5 @@
-/* An alarm is a job with a timer on the shard's event loop. When the timer fires, it marks the
- * job's key as ready, so the command runs again. */
+/* An alarm is a job with a timer on the shard's event loop. When the timer fires, on the shard's
+ * thread, it marks the job's key as ready, so the command runs again. */
 #include "shard/exec/alarm.h"
 
 #include "shard/exec/shard.h"

@@ -9,7 +9,7 @@
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/job.h"
 
-/* ---- called by the commands */
+/* ---- Functions that blocking commands call */
 
 bool exec_wait(struct exec *x, enum value_type type, uint32_t first, uint32_t count)
 {
@@ -158,7 +158,7 @@ uint64_t block_move_needs(const struct request *rq)
                : 1;
 }
 
-/* ---- one run */
+/* ---- Running a blocking command once, and registering its keys */
 
 /* A command that replied an error or a null did not call exec_claim(), but its reply needs the
  * claim too. */

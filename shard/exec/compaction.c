@@ -52,7 +52,7 @@ const struct compaction_stats *compaction_stats(const struct shard *s)
     return &s->compaction->stats;
 }
 
-/* ---- urgency */
+/* ---- Deciding how much time compaction gets */
 
 /* Returns the node's resident memory. The reading is cached and shared by all shards. */
 static struct resident resident_now(uint64_t now_ns)
@@ -126,7 +126,7 @@ void compaction_poll(struct shard *s)
     task_wake(&s->reactor.tasks, &c->task);
 }
 
-/* ---- a cycle */
+/* ---- Running a compaction cycle */
 
 static void move_block(void *compaction, void *block, size_t bytes)
 {

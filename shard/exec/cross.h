@@ -38,7 +38,8 @@ struct cross {
  * keeps the time at which the script began; no other command has seen that shard since. */
 void cross_begin(struct cross *s);
 void cross_end(struct cross *s);
-/* Call it before a write. Each shard in the mask evicts as it would before a write of its own. */
+/* Makes each shard in the mask evict as it would before a write of its own. Call it before a
+ * write. */
 void cross_make_room(struct cross *s);
 /* Like shard_admit(), but reserves space in the WALs of all shards in the mask. Returns false
  * after replying an error. */

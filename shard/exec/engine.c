@@ -37,7 +37,7 @@ struct engines {
 static engine_ask_all *ask_all;
 _Thread_local const struct exec *engine_opener;
 
-/* ---- upkeep of values */
+/* ---- Background work on engines' values */
 
 static struct engine_value *first_queued(struct engines *all)
 {
@@ -72,7 +72,7 @@ void engine__committed(const struct exec *x, const struct change *c)
     task_wake(&s->reactor.tasks, &s->engines->upkeep);
 }
 
-/* ---- opening and closing */
+/* ---- Opening and closing a shard's engines */
 
 static bool run_work(struct task *t, uint32_t budget_us)
 {
@@ -292,7 +292,7 @@ bool engines_keep(const struct shard *s, uint8_t db, struct bytes name)
     return false;
 }
 
-/* ---- services of the host */
+/* ---- Services that the shard provides to its engines (struct engine_host) */
 
 void engine_wake(struct engine_host *h)
 {
@@ -358,7 +358,7 @@ bool engine_owns_slot(const struct engine_host *h, const struct engine_unit *u, 
     return u->logs == 0 || slot_shard(slot, u->logs) == u->log;
 }
 
-/* ---- replay */
+/* ---- Replaying the engines' WAL records */
 
 static const struct engine_host *host_by_id(const struct shard *s, uint8_t id)
 {
@@ -434,7 +434,7 @@ void engines_clear(struct shard *s)
     }
 }
 
-/* ---- queries to all shards */
+/* ---- Answering queries that go to all shards */
 
 struct answering {
     struct answering *next;

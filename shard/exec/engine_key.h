@@ -50,15 +50,15 @@ void engine_key_delete(struct exec *x, struct engine_key *k, const char *event);
  * discarded. It does no admission and reserves no WAL space. */
 void engine_key_upkeep(struct shard *s, const struct db_key *key, cmd_run *change);
 
-/* ---- internal to shard/exec */
+/* ---- Declarations that only shard/exec uses */
 
 extern const struct cmd_spec engine__effect_spec; /* Replays OP_EFFECT. Clients cannot send it. */
 void engine__log_value(struct exec *x, const struct change *c);
 /* Calls the type's `committed` and schedules its `work`. Defined in engine.c. */
 COLD void engine__committed(const struct exec *x, const struct change *c);
 
-/* While this is on, commands cannot create keys of the types that the previous release lacks. Any
- * thread may call it. */
+/* While this restriction is on, commands cannot create keys of the types that the previous
+ * release lacks. Any thread may switch it. */
 void engine_withhold_new_types(bool on);
 /* Returns the error for a new key of that type, or NULL if it may be created. Replies nothing. */
 const char *engine_type_refusal(const struct exec *x, uint8_t type);

@@ -20,7 +20,8 @@ bool engine_prefetch(const struct engine_host *host, const struct db_key *key);
 void engines_resized(const struct shard *s, const struct db_key *key, int64_t bytes);
 /* True if some engine needs that key's value when the key changes. */
 bool engines_need_value(const struct shard *s, const struct db_key *key);
-/* These two call the `keeps` and `refusal` hooks of all listening engines. */
+/* These two functions call the `keeps` and `refusal` hooks of all engines that listen to
+ * changes. */
 bool engines_keep(const struct shard *s, uint8_t db, struct bytes name);
 /* Returns true after replying an engine's refusal. */
 bool engines_refuse(const struct shard *s, const struct request *rq, struct reply *reply);
@@ -37,7 +38,8 @@ MUST_CHECK bool engine_apply(struct shard *s, const struct journal_unit *u, cons
  * shard/engine.h). */
 typedef void engines_told(void *to, uint8_t engine, const struct engine_unit *u);
 void engines_restate(const struct shard *s, engines_told *told, void *to);
-/* These two emit the bulky part of that state in steps (`freeze` and `save` in shard/engine.h). */
+/* These two functions emit, in steps, the bulky part of the engines' state outside the keyspace
+ * (`freeze` and `save` in shard/engine.h). */
 void engines_freeze(struct shard *s, bool on);
 bool engines_save(struct shard *s, engines_told *told, void *to);
 /* Drops all engine state outside the keyspace, and logs that. Call it on all shards in one

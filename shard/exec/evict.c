@@ -58,7 +58,8 @@
 #define SCOPE_SAMPLES_MAX 2048u
 
 struct candidate {
-    struct record *record; /* It may have been freed since; check with db_holds(). */
+    /* The record may have been freed since it was sampled; check with db_holds(). */
+    struct record *record;
     uint64_t hash;
     uint64_t disuse; /* The key's score when it was sampled. Higher means less useful. */
     uint16_t slot;
@@ -105,7 +106,7 @@ static uint64_t evictable(const struct keyspace *ks, uint32_t db, bool expiring)
     return expiring ? db_count_expires(ks, (uint8_t)db) : db_count(ks, (uint8_t)db);
 }
 
-/* ---- whether to evict */
+/* ---- Deciding whether to evict */
 
 static uint32_t databases_with_keys(const struct shard *s)
 {
@@ -206,7 +207,7 @@ static int64_t left_over(const struct evict *e)
     return e->over + mem_thread_data_bytes() - e->weighed_bytes - e->deferred;
 }
 
-/* ---- which key */
+/* ---- Choosing which key to evict */
 
 static uint64_t disuse_of(const struct shard *s, const struct record *r, int64_t now_ms)
 {
@@ -296,7 +297,7 @@ static bool choose(struct shard *s, int64_t now_ms, struct candidate *out)
     return false;
 }
 
-/* ---- which shard */
+/* ---- Deciding how much each shard evicts */
 
 /* Converts a key's score into a level, where higher means less useful. The unit is a second, or
  * one step of the counter under LFU. */
@@ -394,7 +395,7 @@ static void take_share(struct shard *s, int64_t over)
     if (e->spares) e->over = e->owed;
 }
 
-/* ---- the keys of one workspace */
+/* ---- Choosing among the keys of one workspace */
 
 struct scoped_draw {
     struct draw d;
@@ -467,7 +468,7 @@ void shard_note_overdrawn(struct shard *s, struct bytes scope, shard_overdrawn *
     s->evict->level_ns = s->reactor.mono_ns;
 }
 
-/* ---- evicting */
+/* ---- Evicting the chosen keys */
 
 /* Returns false if the WAL has no space for the DEL. */
 static bool evict_key(struct exec *x, const struct candidate *victim)
@@ -610,8 +611,8 @@ bool shard_make_room(struct shard *s)
 static bool evict_run(struct task *t, uint32_t budget_us)
 {
     struct shard *s = container_of(t, struct evict, task)->owner;
-    /* Weigh again, because the byte counters are per thread and a borrower may have weighed
-     * last. */
+    /* Measure the excess again, because the byte counters are per thread and a borrowing thread
+     * may have measured last. */
     weigh(s);
     if (s->pressure != PRESSURE_EVICTS || !may_evict(s) || s->evict->over <= 0) return false;
     /* After freeing its share the task runs again, because a shard that it counted on may be
@@ -620,7 +621,7 @@ static bool evict_run(struct task *t, uint32_t budget_us)
            (s->count > 1 && left_over(s->evict) <= 0);
 }
 
-/* ---- opening and closing */
+/* ---- Creating and freeing the eviction state */
 
 void shard__evict_init(struct shard *s)
 {

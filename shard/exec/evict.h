@@ -16,8 +16,8 @@ bool shard_evict_from(struct shard *s, struct bytes scope, const struct bytes *s
 typedef bool shard_overdrawn(const struct shard *s, struct bytes scope);
 void shard_note_overdrawn(struct shard *s, struct bytes scope, shard_overdrawn *still);
 
-/* Brackets a write of a workspace that has a quota. The write may overdraw the quota, so other
- * shards do not evict their keys to make room for it yet. */
+/* Marks the start and end of a write by a workspace that has a quota. The write may exceed the
+ * quota, so other shards do not evict their keys to make room for it yet. */
 void shard_note_tenant_write(struct shard *s, bool runs);
 
 #endif

@@ -131,7 +131,7 @@ bool exec_same_shard(const struct exec *x, const struct db_key *a, const struct 
     return shard_of_slot(x, a->slot) == shard_of_slot(x, b->slot);
 }
 
-/* ---- reading */
+/* ---- Reading keys */
 
 bool exec_try_reserve(struct exec *x, size_t bytes)
 {
@@ -216,7 +216,7 @@ void exec__expire_fields(struct exec *x, struct change *c, uint64_t max)
                             bytes_view(many, num_format_u64(many, dropped))};
     /* Log before committing, because the name may point into the record. */
     exec_log(x, c, OP_HPEXPIREAT, args, 3);
-    /* It cannot fail, because the key already exists. */
+    /* The commit cannot fail, because the key already exists. */
     (void)exec_commit(x, c, NOTIFY_HASH, "hexpired");
 }
 
@@ -322,7 +322,7 @@ bool exec_read_as(struct exec *x, struct bytes name, enum value_type type,
     return false;
 }
 
-/* ---- many keys */
+/* ---- Iterating over many keys with prefetching */
 
 void exec_keys_begin(struct exec_keys *k, uint32_t first, uint32_t step)
 {
@@ -397,7 +397,7 @@ bool exec_keys_next(struct exec *x, struct exec_keys *k)
     return true;
 }
 
-/* ---- changing */
+/* ---- Changing keys */
 
 COLD static void open_due_or_cold(struct exec *x, struct change *c)
 {
@@ -452,8 +452,8 @@ __attribute__((noinline)) static void tell_listeners(struct exec *x, struct chan
     if (s->engines_listen != 0) engine__changed(x, c, why, was);
 }
 
-/* Stamps the key and notifies watchers, waiters and engines. `was` is the deleted record, still
- * intact, or NULL. */
+/* Updates the key's version stamp and notifies watchers, waiters and engines. `was` is the
+ * deleted record, still intact, or NULL. */
 static inline void note_change(struct exec *x, struct change *c, enum engine_why why,
                                const struct record *was, bool is_there)
 {
@@ -595,7 +595,7 @@ void exec_free_replaced(struct exec *x, const struct change *c, struct record *r
     exec_free_record(x, r);
 }
 
-/* ---- the WAL */
+/* ---- Writing effects to the WAL */
 
 /* Makes the reply wait for the record just logged. Later commands that access its slot wait for
  * it too. */
@@ -736,7 +736,7 @@ void exec_reply_nomem(struct exec *x)
     reply_error(x->reply, "OOM out of memory: the allocator refused this value");
 }
 
-/* ---- arguments */
+/* ---- Parsing arguments */
 
 bool exec_arg_i64(struct exec *x, uint32_t i, int64_t *out)
 {

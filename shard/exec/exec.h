@@ -90,8 +90,9 @@ enum exec_replay {
      * deadline is in the past. A record about all slots means the slots of the WAL that it came
      * from. */
     REPLAY_UNIT = 1 << 0,
-    REPLAY_UNLOGGED = 1 << 1,  /* The record is already in this node's WAL, so nothing is logged. */
-    REPLAY_UNSTAMPED = 1 << 2, /* The keys that it creates count as never used, for LRU/LFU. */
+    REPLAY_UNLOGGED = 1 << 1, /* The record is already in this node's WAL, so nothing is logged. */
+    /* The keys that the record creates count as never used, for LRU/LFU. */
+    REPLAY_UNSTAMPED = 1 << 2,
     REPLAY_FREES = 1 << 3, /* Memory is freed at once, since no client waits and no task runs. */
     REPLAY_AT_START = REPLAY_UNIT | REPLAY_UNLOGGED | REPLAY_UNSTAMPED | REPLAY_FREES,
 };
@@ -163,7 +164,7 @@ struct bytes exec_shown(const struct exec *x, struct bytes key);
 struct db_key exec_key(const struct exec *x, struct bytes name);
 struct db_key exec_key_db(const struct exec *x, struct bytes name, uint8_t db);
 
-/* ---- reading
+/* ---- Reading a key
  *
  * exec_read() returns a key's record or NULL, and counts a keyspace hit or miss. An expired key
  * reads as absent and is deleted. */
@@ -183,7 +184,7 @@ MUST_CHECK bool exec_read_as(struct exec *x, struct bytes key, enum value_type t
 struct record *exec_look_at(struct exec *x, const struct db_key *key);
 struct record *exec_read_at(struct exec *x, const struct db_key *key);
 
-/* ---- many keys
+/* ---- Iterating over many keys
  *
  * MGET, MSET, DEL and the like iterate over their keys in order, while later keys are
  * prefetched:
@@ -206,7 +207,7 @@ void exec_load(const struct keyspace *ks, const struct db_key *keys, uint32_t co
 void exec_keys_begin(struct exec_keys *k, uint32_t first, uint32_t step);
 bool exec_keys_next(struct exec *x, struct exec_keys *k);
 
-/* ---- changing */
+/* ---- Changing a key: open it, change its record, then commit or put it back */
 struct change {
     struct db_key key;
     /* e.record is NULL if the key is absent. An expired key was deleted first. */
@@ -221,8 +222,8 @@ MUST_CHECK bool exec_open_as(struct exec *x, struct bytes key, enum value_type t
  * the event. If an insert finds no memory, it frees the new record, replies the error and
  * returns false; the caller must then log nothing. */
 bool exec_commit(struct exec *x, struct change *c, enum notify_class cls, const char *event);
-/* Call it before building a value whose key is opened only later, so that the value is allocated
- * on that key's shard. */
+/* Makes the following allocations happen on that key's shard. Call it before building a value
+ * whose key is opened only later. */
 void exec_build_for(struct exec *x, struct bytes key);
 /* True if both keys are on one shard, so that a record may move between them. */
 bool exec_same_shard(const struct exec *x, const struct db_key *a, const struct db_key *b);
@@ -238,12 +239,12 @@ void exec_commit_aside(struct exec *x, struct change *c);
 void exec_commit_uncounted(struct exec *x, struct change *c);
 /* Makes the clients that are blocked on the key try again. */
 void exec_wake(struct exec *x, const struct change *c);
-/* Call it instead of exec_commit() when memory ran out before anything changed. It frees a new
- * record, which may be NULL, and puts an existing one back, since the failed attempt may have
- * moved it. It replies the error; the caller logs nothing. */
+/* Replaces exec_commit() when memory ran out before anything changed. Frees a new record, which
+ * may be NULL, and puts an existing one back, since the failed attempt may have moved it.
+ * Replies the error; the caller logs nothing. */
 void exec_abandon(struct exec *x, struct change *c);
-/* Call it instead of exec_commit() when nothing changed. It puts an existing record back, since
- * it may have moved, and frees a new one. It sends no notification. */
+/* Replaces exec_commit() when nothing changed. Puts an existing record back, since it may have
+ * moved, and frees a new one. No notification is sent. */
 void exec_put_back(struct exec *x, struct change *c);
 /* Deletes the open key and frees its value, in slices if it is large. `event` is "del",
  * "expired" or the like, or NULL for none. */
@@ -288,8 +289,9 @@ MUST_CHECK bool exec_wait_in_line(struct exec *x, enum value_type type, uint32_t
  * the first run exec_kept() is empty. */
 MUST_CHECK bool exec_keep(struct exec *x, struct bytes data);
 struct bytes exec_kept(const struct exec *x);
-/* Call it before a blocking command's first change. If it returns false, another thread has
- * answered the client: change nothing. Any reply is then discarded. */
+/* Claims the right to answer the blocked client. Call it before a blocking command's first
+ * change. If it returns false, another thread has answered the client: change nothing. Any reply
+ * is then discarded. */
 MUST_CHECK bool exec_claim(struct exec *x);
 /* Validates argument i as a timeout in seconds. Returns false after replying an error. */
 MUST_CHECK bool exec_arg_timeout(struct exec *x, uint32_t i);

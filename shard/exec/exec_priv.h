@@ -63,8 +63,8 @@ void shard__tell_taps(struct shard *s, const struct journal_head *head, const st
                       uint32_t argc);
 void shard__group_begin(struct shard *s);
 void shard__group_end(struct shard *s);
-/* Sets the WAL position that the reply of the command just run waits for. Call it if
- * shard.waits. */
+/* Sets the WAL position that the reply of the command just run waits for. Call it only if
+ * shard.waits is set. */
 void shard__gate(struct shard *s, const struct cmd_spec *spec);
 /* For cross-shard commands (cross.c): find a slot's shard, switch x to that shard, and reserve
  * space in all their WALs. */
@@ -81,7 +81,7 @@ void shard__serve_fini(struct shard *s);
  * eviction is possible. */
 void shard__weigh(struct shard *s);
 void shard__evict_init(struct shard *s);
-void shard__evict_start(struct shard *s); /* Call it once the data is loaded. */
+void shard__evict_start(struct shard *s); /* Starts eviction, once the data is loaded. */
 void shard__evict_fini(struct shard *s);
 void shard__compaction_init(struct shard *s);
 void shard__compaction_start(struct shard *s);

@@ -15,7 +15,7 @@
 #include "shard/exec/replay.h"
 #include "shard/exec/shard.h"
 
-/* ---- transactions */
+/* ---- Beginning and ending this shard's part of a transaction */
 
 #define TX_MARK_BYTES 64u
 
@@ -25,8 +25,8 @@ static uint64_t position(const struct shard *s)
     return s->journal != NULL ? journal_lsn(s->journal) : s->taps.units;
 }
 
-/* A WAL that refuses writes still gets the marker. It waits in memory, like everything already
- * appended. */
+/* Reserves space for a transaction marker. Even a WAL that refuses writes gets the marker, which
+ * then waits in memory like everything already appended. */
 static void reserve_mark(struct shard *s)
 {
     enum rc rc = s->journal != NULL ? journal_reserve(s->journal, TX_MARK_BYTES) : RC_OK;
@@ -49,8 +49,8 @@ void shard_tx_begin(struct shard *s, uint64_t txid, uint64_t shards_mask)
                               .admitted = true};
 }
 
-/* Logs an empty part. The other shards' parts name this shard, so without it recovery would drop
- * theirs. */
+/* Logs a marker for a transaction that changed nothing here. The other shards' records name this
+ * shard, so without the marker recovery would drop them. */
 static void mark_part(struct shard *s)
 {
     struct journal_head head = {.opcode = OP_TX,
@@ -108,14 +108,14 @@ void shard_tx_cancel(struct shard *s)
     s->tx = (struct shard_tx){.open = false};
 }
 
-/* ---- commit waits */
+/* ---- Computing commit waits */
 
 void shard_set_gated(struct shard *s, bool gated)
 {
     if (gated && s->slot_lsn == NULL)
         s->slot_lsn = mem_alloc(MEM_EXEC, SLOT_COUNT * sizeof *s->slot_lsn);
-    /* The slots' last writes are unknown when gating begins, so assume the latest position for
-     * all. */
+    /* The slots' last writes are unknown when commit waits begin, so assume the latest position
+     * for all. */
     if (gated && !s->gated)
         for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
             s->slot_lsn[slot] = shard_newest_lsn(s);

@@ -13,7 +13,7 @@ struct exec_job {
     void (*release)(struct exec_job *job);
     struct shard *shard;
     struct db_key key;
-    /* shard_keeps_keys() was true in its first run, as it is on a writable replica. */
+    /* shard_keeps_keys() was true in the command's first run, as on a writable replica. */
     bool began_held;
 };
 
@@ -31,8 +31,8 @@ void exec_job_wake(struct exec_job *job);
 bool exec_job_on_own_thread(const struct exec_job *job);
 /* True if memory use, including all work in progress, exceeds maxmemory. */
 bool exec_job_above_maxmemory(const struct exec_job *job);
-/* Call it before changing data in a later run, because writes may have been stopped since the
- * first. Returns false after replying an error. */
+/* Checks that writes have not been stopped since the command's first run. Call it before
+ * changing data in a later run. Returns false after replying an error. */
 MUST_CHECK bool exec_job_may_write(struct exec *x);
 
 #endif

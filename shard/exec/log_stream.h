@@ -16,7 +16,8 @@ size_t log_pending_bytes(uint64_t entries, size_t names_len);
  * whole stream is logged, such effects precede its entries. */
 #define LOG_SEEN_GONE (-2)
 
-/* True if the claim at args[at] of an XCLAIM effect is what XNACK leaves: an entry that no consumer holds. */
+/* True if the claim at args[at] of an XCLAIM effect is what XNACK leaves: an entry that no
+ * consumer holds. */
 static inline bool log_claim_is_release(const struct bytes *args, uint32_t at)
 {
     return args[2].len == 0 && bytes_is(args[at + 1], "0") && args[3].len > 0 &&
@@ -53,17 +54,17 @@ void log_acks(struct exec *x, const struct change *c, const struct stream_group 
 
 /* The stages of logging a whole stream, in order (log_value.h). */
 enum stream_part {
-    /* For each group: */
+    /* These stages run for each consumer group. */
     STREAM_PART_GROUP,
     STREAM_PART_CONSUMERS,
     STREAM_PART_GONE,
-    /* Once: */
+    /* These stages run once. */
     STREAM_PART_BLOCKS,
     STREAM_PART_COUNTERS,
-    /* For each group: */
+    /* These stages run for each consumer group. */
     STREAM_PART_PLACE,
     STREAM_PART_PENDING,
-    /* Once: */
+    /* These stages run once. */
     STREAM_PART_PRODUCERS,
     STREAM_PART_END,
 };

@@ -273,7 +273,7 @@ bool exec_put_value(struct exec *x, struct db_key key, struct record *fresh, enu
 size_t exec_value_log_bytes_as(const struct record *r, struct bytes key)
 {
     if (record_type(r) == VALUE_STREAM) return exec__stream_log_bytes(r, key);
-    if (record_is_engine(r)) /* Its pieces, plus the expiry. */
+    if (record_is_engine(r)) /* Allow for the value's pieces, plus the expiry. */
         return engine_value_saved_bytes(engine_value_of(r), key.len + 64) + key.len + 64 +
                EXEC_RESERVE_SLACK;
     uint64_t elements = record_type(r) == VALUE_STRING ? 1 : value_len(r);

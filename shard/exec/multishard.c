@@ -7,8 +7,8 @@
 
 enum {
     PART_AWAY, /* The part's SCHED message has not arrived yet. */
-    PART_HERE, /* It is in the scheduler. */
-    PART_OUT,  /* It is not in the scheduler, and waits for a CANCEL. */
+    PART_HERE, /* The part is in the scheduler. */
+    PART_OUT,  /* The part is not in the scheduler, and waits for a CANCEL. */
     PART_GONE, /* The CANCEL arrived before the SCHED. */
 };
 
@@ -294,7 +294,7 @@ void tx_served(struct tx_shard *s, struct sched_entry *e)
     sched_leave(s->sched, e);
 }
 
-/* ---- the coordinator */
+/* ---- The coordinator's steps */
 
 bool tx_begin(struct tx_shard *s, struct tx *t, uint64_t ticket)
 {

@@ -37,14 +37,15 @@ struct tx;
 struct tx_part {
     struct sched_entry entry; /* Must be first: a granted entry is cast back to its part. */
     struct tx *tx;
-    struct inbox_link post_link; /* For the transport, while a post is in flight. */
+    /* The transport's link, used while a RUN or CANCEL message is in flight. */
+    struct inbox_link post_link;
     const uint64_t *fingerprints;
     uint32_t count;
     uint32_t shard;
     uint8_t post;  /* An enum tx_post. */
-    uint8_t state; /* One of PART_* in multishard.c. It belongs to the part's shard. */
+    uint8_t state; /* One of PART_* in multishard.c. Only the part's shard may access it. */
 #ifdef MOON_TEST
-    bool early; /* A deliberate bug has already run this part (shard/base/planted.h). */
+    bool early; /* A bug planted for tests has already run this part (shard/base/planted.h). */
 
 #endif
 };
@@ -62,12 +63,13 @@ struct tx {
     _Atomic int64_t now_ms;
     atomic_bool refused, forbidden; /* A shard refused this round; a TX_CHECKED check failed. */
     atomic_bool waited;             /* Some part had to wait for key locks in this round. */
-    bool held; /* A barrier's run() sets it to keep all locks until tx_end_barrier(). */
+    bool held; /* The run() of a TX_BARRIER sets this to keep all locks until tx_end_barrier(). */
 };
 
 struct tx_ops { /* Callbacks of the transport. All run on the thread that holds the shard. */
     int64_t (*now_ms)(void *ctx);
-    enum rc (*admit)(void *ctx, struct tx_part *p); /* If it fails on any shard, no part runs. */
+    /* Checks that the part may run. If the check fails on any shard, no part runs. */
+    enum rc (*admit)(void *ctx, struct tx_part *p);
     bool (*check)(void *ctx, struct tx_part *p);
     void (*run)(void *ctx, struct tx_part *p);
     /* Delivers p to p->shard, which then calls tx_posted(). */

@@ -16,7 +16,7 @@
 
 struct rename_host rename_host;
 
-/* ---- logging */
+/* ---- Logging a RENAME by its two names */
 
 bool rename_logs_names(const struct exec *x, const struct record *r, const struct db_key *from,
                        const struct db_key *to)
@@ -34,7 +34,7 @@ void rename_log_names(struct exec *x, const struct change *from, const struct ch
     exec_log_group_end(x);
 }
 
-/* ---- replay on two shards */
+/* ---- Replaying a RENAME whose keys are now on two shards */
 
 /* A value in transit between shards, as the WAL records that build it. Each record is its opcode
  * and argument count (u32), then the arguments after the key, each preceded by its length

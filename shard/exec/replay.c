@@ -18,7 +18,7 @@
 
 #define PARTS_MAX 8u /* Longest chain of replicas that each have a different number of shards. */
 
-/* ---- slots */
+/* ---- Deciding which slots a record about all slots covers */
 
 bool exec__is_meant(const struct exec *x, uint16_t slot)
 {

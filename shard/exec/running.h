@@ -22,7 +22,8 @@ struct query_facts {
 void query_facts_init(struct query_facts *f, const struct cmd_spec *spec, const struct bytes *argv,
                       uint32_t argc, uint32_t name_at);
 
-struct running_query {                  /* It must not move in memory while it is listed. */
+/* An entry of the list of queries. It must not move in memory while it is listed. */
+struct running_query {
     struct running_query *next, **link; /* `link` is NULL while the query is not listed. */
     struct query_facts facts;
     _Atomic bool killed;
@@ -32,7 +33,7 @@ struct running_query {                  /* It must not move in memory while it i
 /* Lists the query. `facts` must be filled in, and the rest zero. */
 void running_begin(struct running_query *q);
 void running_end(struct running_query *q); /* Unlists the query, if it is listed. */
-/* A query inside EXEC or a script cannot pause, so it calls this periodically. After
+/* A query inside EXEC or a script cannot pause, so it calls this function periodically. After
  * busy-reply-threshold the node answers BUSY, and this call serves QUERY LIST and QUERY KILL. */
 void running_hold(struct running_query *q, const struct shard *s);
 

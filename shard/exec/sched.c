@@ -255,7 +255,7 @@ static void push(const struct sched *s, struct sched_node **head, struct sched_n
 
 static void list_granted(struct sched *s, struct sched_entry *e)
 {
-    /* Its grant was recalled before it was reported, so it is still on the list. */
+    /* The entry's grant was recalled before it was reported, so it is still on the list. */
     if (e->listed) return;
     e->listed = true;
     e->next = NULL;
@@ -343,7 +343,7 @@ static bool grow_slots(struct sched *s, uint32_t cap)
     return true;
 }
 
-/* ---- memory */
+/* ---- Allocating lock nodes */
 
 static bool grow_nodes(struct sched *s)
 {
@@ -408,7 +408,7 @@ static struct sched_node *take_node(struct sched *s, struct sched_entry *e, enum
     return n;
 }
 
-/* ---- arriving */
+/* ---- Adding an entry to the lock queues */
 
 static void enter_key(struct sched *s, struct sched_entry *e, enum sched_mode mode,
                       uint64_t fingerprint)

@@ -42,7 +42,8 @@ enum sched_mode { SCHED_READ, SCHED_WRITE, SCHED_ALL_READ, SCHED_ALL_WRITE, SCHE
 enum sched_verdict {
     SCHED_GRANTED,
     SCHED_WAITS,
-    /* It would overtake its own connection. Nothing was queued; retry with a new ticket. */
+    /* The transaction would overtake a command of its own connection. Nothing was queued; retry
+     * with a new ticket. */
     SCHED_REFUSED,
     SCHED_NOMEM, /* Nothing was queued. */
 };
@@ -68,7 +69,8 @@ struct sched_slot {
     struct sched_node *head; /* NULL if the slot is free. */
 };
 struct sched {
-    uint32_t entries, global, lone; /* All entries; those with an ALL mode; and lone commands. */
+    /* Counts of all entries, of those with an ALL mode, and of lone commands. */
+    uint32_t entries, global, lone;
     uint64_t arrivals;
     sched_recall *recall;     /* Set by the owner. If NULL, a reported grant is never revoked. */
     struct sched_node *all;   /* The lock queue of the whole shard, which contains every entry. */
@@ -78,7 +80,8 @@ struct sched {
     struct sched_chunk *chunks;
     uint32_t free_count, nodes_count;
     struct sched_entry *ready, **ready_tail; /* Entries for sched_next_granted() to return. */
-    /* Set by the owner, or NULL. A transaction's write locks stamp their keys here. */
+    /* Set by the owner, or NULL. A transaction's write locks mark their keys as changed in these
+     * version stamps (stamps.h). */
     struct stamps *stamps;
 };
 

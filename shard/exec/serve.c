@@ -34,7 +34,7 @@ struct serving { /* A ready key whose waiters cannot be served yet. */
     uint64_t apart; /* The bit of the other shard that the move has to hold, or 0. */
 };
 
-/* ---- key locks */
+/* ---- Locking keys until their waiters can be served */
 
 static bool holds_too(const struct shard *s, uint32_t other)
 {

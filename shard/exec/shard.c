@@ -214,7 +214,7 @@ void shard_run_part(struct shard *s, const struct request *rq, struct reply *rep
     run_any(s, rq, reply, true);
 }
 
-/* ---- transactions */
+/* ---- Admitting and running this shard's part of a transaction */
 
 enum rc shard_may_run(struct shard *s, uint32_t flags, size_t log_bytes_wanted)
 {
@@ -356,7 +356,7 @@ void shard_reset_stats(struct shard *sh)
     }
 }
 
-/* ---- opening and closing */
+/* ---- Creating and freeing a shard */
 
 void shard_init(struct shard *s, const struct shard_opts *opts, struct io *io,
                 const struct clock *clock, struct reactor_handler handler)

@@ -40,7 +40,7 @@ enum shard_pressure {
  * relaxed. */
 struct shard_shared {
     _Atomic uint64_t maxmemory; /* 0 means no limit. */
-    struct evict_policy evict;  /* It changes only while the workers are paused. */
+    struct evict_policy evict;  /* Changes only while the workers are paused. */
     _Atomic int64_t freeing;    /* Bytes of deleted values that are not yet freed. */
     struct shard *_Atomic shards[SHARDS_MAX];
     _Atomic uint64_t string_bytes_max; /* The proto-max-bulk-len setting. */
@@ -108,7 +108,7 @@ struct shard_tx {
     uint64_t begin_lsn;
     uint64_t since_lsn; /* WAL records from this position on carry txid. */
     bool open;
-    bool shared; /* Other shards may turn out to have parts of it. */
+    bool shared; /* The transaction may turn out to involve other shards. */
     /* The transaction has begun. Unlike `open`, this is also set on a shard without a WAL or
      * taps. */
     bool admitted;
@@ -146,7 +146,7 @@ struct shard {
     struct shard_taps {      /* See tap.h. */
         struct shard_tap *first;
         uint64_t units;       /* WAL records passed to the taps so far. */
-        bool in_group, joins; /* An atomic group is open; it already has a record. */
+        bool in_group, joins; /* An atomic group is open; the open group already has a record. */
     } taps;
     struct shard_shared *shared;
     struct slab *slab;
@@ -169,7 +169,7 @@ struct shard {
     bool runs_to_end;
     uint64_t gate_lsn;  /* The highest WAL position that the running command has read or written. */
     uint64_t *slot_lsn; /* The WAL position of each slot's last write, maintained while `gated`. */
-    /* This WAL's parts of multi-shard transactions, and its view of the cut. */
+    /* The multi-shard transactions in this WAL, and this shard's view of the cut. */
     struct journal_tail tail;
     struct shard_tx tx;
     struct sched sched;      /* Key locks of the multi-shard transactions in flight here. */
@@ -294,8 +294,8 @@ void shard_tx_end(struct shard *s);
 /* Turns the open transaction into one over more shards. What it has logged so far stays in the
  * same atomic group. */
 void shard_tx_widen(struct shard *s, uint64_t txid, uint64_t shards_mask);
-/* Call it instead of shard_tx_end() if no shard of the transaction logged anything. It leaves no
- * trace in the WAL. */
+/* Replaces shard_tx_end() if no shard of the transaction logged anything. The transaction then
+ * leaves no trace in the WAL. */
 void shard_tx_cancel(struct shard *s);
 bool shard_tx_has_logged(const struct shard *s);
 /* Admits a whole transaction: checks memory and reserves WAL space. `flags` are those of its
@@ -370,7 +370,7 @@ uint64_t shard_newest_lsn(const struct shard *s);
 void shard_count_error(struct shard *s, const uint8_t *wire, size_t len);
 void shard_reset_stats(struct shard *s);
 void shard_count_call(struct shard_cmd_stats *s, uint64_t ticks, uint64_t ns);
-/* Counts a call on this shard although no part of it ran here. */
+/* Counts a call on this shard although the call ran only on other shards. */
 void shard_count_call_only(struct shard *s, const struct cmd_spec *spec);
 /* Returns a command's latency histogram, or NULL if it was never called. Any thread may call it. */
 static inline const struct stat_histogram *shard_latency(const struct shard_cmd_stats *s)

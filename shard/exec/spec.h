@@ -49,17 +49,20 @@ enum cmd_flag {
     CMD_NO_ASYNC_LOADING = 1u << 19,
     CMD_NO_MULTI = 1u << 20,
     CMD_ALLOW_BUSY = 1u << 21,
-    CMD_NEEDS_ID = 1u << 22, /* It gets a new id before it goes to all shards: WS CREATE. */
-    /* It needs at most a key's type and TTL, so a value on disk is not loaded. */
+    /* The command gets a new id before it goes to all shards: WS CREATE. */
+    CMD_NEEDS_ID = 1u << 22,
+    /* The command needs at most a key's type and TTL, so a value on disk is not loaded. */
     CMD_NO_VALUE = 1u << 23,
-    /* It frees space, so memory and disk-space limits do not refuse it: DEL. */
+    /* The command frees space, so memory and disk-space limits do not refuse it: DEL. */
     CMD_SHRINKS = 1u << 24,
-    CMD_AT_ONCE = 1u << 25, /* Inside MULTI it runs instead of being queued. */
-    /* It replies once per argument, so inside MULTI it takes only one. */
+    CMD_AT_ONCE = 1u << 25, /* Inside MULTI the command runs instead of being queued. */
+    /* The command replies once per argument, so inside MULTI it takes only one. */
     CMD_ONE_IN_MULTI = 1u << 26,
-    CMD_WHILE_SUBSCRIBED = 1u << 27, /* A subscribed RESP2 connection may send it. */
-    CMD_LINKED = 1u << 28,           /* It may use keys that its keys' values name (links.h). */
-    CMD_NEEDS_FIELDS = 1u << 29,     /* It gets its field names from the connection: HIMPORT SET. */
+    CMD_WHILE_SUBSCRIBED = 1u << 27, /* A subscribed RESP2 connection may send the command. */
+    /* The command may use keys that are named in the values of its keys (links.h). */
+    CMD_LINKED = 1u << 28,
+    /* The command gets its field names from the connection: HIMPORT SET. */
+    CMD_NEEDS_FIELDS = 1u << 29,
 };
 /* ACL categories, beyond those that follow from the flags (@read, @write, @fast, @slow, @admin,
  * …). */
@@ -87,7 +90,7 @@ enum cmd_acl {
 /* Where a command runs, and how the answers of several shards are merged. Dispatch acts on this
  * value, so commands contain no routing code. */
 enum cmd_spread {
-    SPREAD_CONN, /* Its run_conn runs on the connection's worker. */
+    SPREAD_CONN, /* The spec's run_conn runs on the connection's worker. */
     /* Runs on the shard of its keys. If they are on several shards, it holds them all. */
     SPREAD_KEY,
     SPREAD_WAIT,      /* Blocks until one of its keys, on any shard, has something to pop: BLPOP. */
@@ -143,10 +146,11 @@ struct cmd_key_spec {
  * undecided, which fails tests/unit/node/test_commands.c. */
 
 enum cmd_preset {
-    PRESET_DATA = 1, /* It uses only the keys that it names, and is allowed everywhere. */
-    PRESET_SEARCH,   /* It reads the index that argument 1 names. */
-    PRESET_SESSION,  /* It concerns its own connection, and is allowed in a TXN and a workspace. */
-    PRESET_ADMIN,    /* It concerns the node, and is refused in a TXN and a workspace. */
+    PRESET_DATA = 1, /* The command uses only the keys that it names, and is allowed everywhere. */
+    PRESET_SEARCH,   /* The command reads the index that argument 1 names. */
+    /* The command concerns its own connection, and is allowed in a TXN and a workspace. */
+    PRESET_SESSION,
+    PRESET_ADMIN, /* The command concerns the node, and is refused in a TXN and a workspace. */
 };
 enum cmd_txn {
     IN_TXN_REFUSED = 1, /* Refused, and the transaction can no longer commit. */
@@ -163,7 +167,7 @@ enum cmd_txn {
 // clang-format off
 enum cmd_workspace {
     IN_WS_REFUSED = 1,
-    IN_WS_AS_SENT, /* It uses no data, or handles the connection's workspace itself. */
+    IN_WS_AS_SENT, /* The command uses no data, or handles the connection's workspace itself. */
     /* The arguments named here get the workspace's prefix. */
     IN_WS_KEYS, IN_WS_FIRST, IN_WS_SECOND, IN_WS_FROM_SECOND, IN_WS_ALL,
     IN_WS_SCOPED, /* The workspace's prefix is appended as the last argument. */
@@ -189,7 +193,8 @@ enum cmd_proxy {
 };
 enum cmd_script { /* Whether a script may call the command. CMD_NOSCRIPT refuses it regardless. */
     IN_SCRIPT_REFUSED = 1,
-    IN_SCRIPT_RUNS, /* It runs through `run`, or through a `run_conn` that uses no connection. */
+    /* The command runs through `run`, or through a `run_conn` that uses no connection. */
+    IN_SCRIPT_RUNS,
     /* Scripts have their own versions of these commands. */
     IN_SCRIPT_PUBLISH, IN_SCRIPT_PING, IN_SCRIPT_ECHO, IN_SCRIPT_TIME, IN_SCRIPT_SELECT,
     IN_SCRIPT_KINDS
@@ -197,10 +202,10 @@ enum cmd_script { /* Whether a script may call the command. CMD_NOSCRIPT refuses
 /* How key history records the command. A preset decides this for reads, and for writes with
  * CMD_DENYOOM. */
 enum cmd_temporal {
-    HISTORY_NONE = 1, /* It changes no key itself. */
-    HISTORY_RECORDED, /* Its first change of a retained key copies the value. */
-    /* Like HISTORY_RECORDED, but it frees nothing and lacks CMD_DENYOOM, so history refuses it
-     * when memory is full. */
+    HISTORY_NONE = 1, /* The command changes no key itself. */
+    HISTORY_RECORDED, /* The command's first change of a retained key copies the value. */
+    /* Like HISTORY_RECORDED, but the command frees nothing and lacks CMD_DENYOOM, so history
+     * refuses it when memory is full. */
     HISTORY_GROWS,
     /* For these, history does not copy a large value. It records how to restore the elements
      * that the arguments name. */
@@ -242,29 +247,33 @@ enum cmd_trait {
     TRAIT_RUNS_MULTI = 1u << 1,
     TRAIT_ENDS_MULTI = 1u << 2,
     TRAIT_KEEPS_CACHING = 1u << 3, /* CLIENT CACHING still applies to the next command. */
-    /* It may wait for other shards, so a busy script's thread cannot serve it. */
+    /* The command may wait for other shards, so a busy script's thread cannot serve it. */
     TRAIT_ASKS_SHARDS = 1u << 4,
     TRAIT_STOPS_NODE = 1u << 5,
-    TRAIT_SELECTS_DB = 1u << 6,   /* Argument 1 becomes the connection's database. */
-    TRAIT_DB_ARGUMENT = 1u << 7,  /* Argument 2 is the database of the key that it creates. */
-    TRAIT_DB_OPTION = 1u << 8,    /* Its DB option names the database of the key that it creates. */
-    TRAIT_SENDS_KEYS = 1u << 9,   /* It sends its keys to another node. */
-    TRAIT_RESTORES = 1u << 10,    /* It creates a key from a DUMP payload. */
-    TRAIT_COUNTS_SLOT = 1u << 11, /* Tools conclude from its reply that a slot is empty. */
-    TRAIT_SCANS_SLOT = 1u << 12,  /* It lists the keys of the slot in argument 1. */
-    TRAIT_SHOWS_PROGRESS = 1u << 13, /* A replica answers it even during a full sync. */
+    TRAIT_SELECTS_DB = 1u << 6, /* Argument 1 becomes the connection's database. */
+    /* Argument 2 is the database of the key that the command creates. */
+    TRAIT_DB_ARGUMENT = 1u << 7,
+    /* The DB option names the database of the key that the command creates. */
+    TRAIT_DB_OPTION = 1u << 8,
+    TRAIT_SENDS_KEYS = 1u << 9,      /* The command sends its keys to another node. */
+    TRAIT_RESTORES = 1u << 10,       /* The command creates a key from a DUMP payload. */
+    TRAIT_COUNTS_SLOT = 1u << 11,    /* Tools conclude from the reply that a slot is empty. */
+    TRAIT_SCANS_SLOT = 1u << 12,     /* The command lists the keys of the slot in argument 1. */
+    TRAIT_SHOWS_PROGRESS = 1u << 13, /* A replica answers the command even during a full sync. */
     TRAIT_CALLS_FUNCTION = 1u << 14, /* Argument 1 names a function, not a script. */
-    TRAIT_SETS_USER = 1u << 15,      /* It changes the connection's user. */
-    TRAIT_HANDSHAKE = 1u << 16,      /* Its arguments may change the user or the protocol. */
-    TRAIT_BREAKS_REPLIES = 1u << 17, /* After it, a request no longer has exactly one reply. */
+    TRAIT_SETS_USER = 1u << 15,      /* The command changes the connection's user. */
+    TRAIT_HANDSHAKE = 1u << 16,      /* The arguments may change the user or the protocol. */
+    /* After this command, a request no longer has exactly one reply. */
+    TRAIT_BREAKS_REPLIES = 1u << 17,
     TRAIT_MONITORS = 1u << 18,
-    TRAIT_BIT_OFFSET = 1u << 19,  /* It pads the string up to the bit in argument 2. */
-    TRAIT_ADDS_KEY = 1u << 20,    /* It may create a key, although it lacks CMD_DENYOOM. */
-    TRAIT_FROM_NOW = 1u << 21,    /* The TTLs that it sets count from the time at which it runs. */
-    TRAIT_TTL_OPTIONS = 1u << 22, /* Its TTL is relative with EX or PX, and absolute with ABSTTL. */
-    TRAIT_TIME_OPTION = 1u << 23, /* Its TIME option gives the time at which it ran. */
-    TRAIT_REPLIES_LINES = 1u << 24, /* It replies its text as an array of lines. */
-    /* It replies one element per key, so a proxy may split it like MGET. */
+    TRAIT_BIT_OFFSET = 1u << 19, /* The command pads the string up to the bit in argument 2. */
+    TRAIT_ADDS_KEY = 1u << 20,   /* The command may create a key, although it lacks CMD_DENYOOM. */
+    /* The TTLs that the command sets count from the time at which it runs. */
+    TRAIT_FROM_NOW = 1u << 21,
+    TRAIT_TTL_OPTIONS = 1u << 22, /* The TTL is relative with EX or PX, and absolute with ABSTTL. */
+    TRAIT_TIME_OPTION = 1u << 23, /* The TIME option gives the time at which the command ran. */
+    TRAIT_REPLIES_LINES = 1u << 24, /* The command replies its text as an array of lines. */
+    /* The command replies one element per key, so a proxy may split it like MGET. */
     TRAIT_REPLIES_BY_KEY = 1u << 30,
 };
 
@@ -284,7 +293,8 @@ struct cmd_spec {
     /* The argument that names the element to prefetch, such as HGET's field, or 0. */
     uint16_t element;
     enum cmd_spread spread;
-    uint16_t opcode; /* The opcode under which its own arguments are logged (opcode.def), or 0. */
+    /* The opcode under which the command's own arguments are logged (opcode.def), or 0. */
+    uint16_t opcode;
     uint32_t key_flags; /* Bits of enum cmd_key_flag for the keys that `keys` describes. */
     /* Full key specifications, or NULL if `keys` and key_flags suffice. */
     const struct cmd_key_spec *key_specs;

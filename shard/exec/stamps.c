@@ -1,7 +1,8 @@
 /* Upkeep of the version stamps (stamps.h), once a second on the shard's thread. */
 #include "shard/exec/stamps.h"
 
-/* Reset here. One second's reads are far too few to use up the other half of the range. */
+/* The stamps are reset when the counter passes this value. One second's reads are far too few to
+ * use up the other half of the range. */
 #define LOW_MAX (UINT32_MAX / 2)
 
 /* Resets the stamps. An earlier reader that sees a cleared stamp also sees the new `all`,

@@ -58,9 +58,9 @@ static inline uint64_t stamps_begin(struct stamps *s)
     return s->now++;
 }
 
-/* Call it once a second. If there was no read since the last call, stamping stops, and reads
- * still in flight see every key as changed. They also do when the stamps are reset before their
- * 32 bits overflow. */
+/* Stops stamping if there was no read since the last call. Call it once a second. Reads still in
+ * flight then see every key as changed, as they do when the stamps are reset before their 32
+ * bits overflow. */
 void stamps_rest(struct stamps *s);
 
 /* Prefetches the stamps of these keys. */

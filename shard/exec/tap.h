@@ -46,8 +46,8 @@ void shard_tap_group_end(struct shard *s, struct shard_tap *t);
 
 struct change;
 struct exec;
-/* Deletes at most `max` fields of the open hash that expire by due_ms, after naming them to the taps.
- * Returns their number. The caller logs and commits the change. */
+/* Deletes at most `max` fields of the open hash that expire by due_ms, after naming them to the
+ * taps. Returns their number. The caller logs and commits the change. */
 uint64_t exec_drop_due_fields(struct exec *x, struct change *c, int64_t due_ms, uint64_t max);
 
 #endif

@@ -22,7 +22,7 @@ static bool over_budget(const struct shard *s, uint64_t start_ns, uint32_t budge
     return clock_mono_ns(s->reactor.clock) - start_ns >= (uint64_t)budget_us * 1000;
 }
 
-/* ---- expiry */
+/* ---- Active expiry of keys and hash fields */
 
 struct expire_step {
     struct exec x;
@@ -101,7 +101,7 @@ void shard__resume_expiry(struct shard *s)
     task_wake(&s->reactor.tasks, &s->expire_task);
 }
 
-/* ---- freeing */
+/* ---- Freeing large values in slices */
 
 static bool free_step(struct garbage *g)
 {
@@ -150,7 +150,7 @@ void shard_free_garbage(struct shard *s, struct db_garbage *g)
     if (g != NULL) push_garbage(s, NULL, g);
 }
 
-/* ---- opening and closing */
+/* ---- Starting and stopping the background tasks */
 
 void shard__upkeep_init(struct shard *s)
 {
