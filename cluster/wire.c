@@ -66,7 +66,7 @@ static void *pool_alloc_for_unpack(void *pool, size_t bytes)
 static void pool_free_for_unpack(void *pool, void *p)
 {
     (void)pool;
-    (void)p; /* It is freed with the whole pool. */
+    (void)p; /* The memory is freed with the whole pool. */
 }
 
 /* ---- validation before unpacking */
@@ -168,7 +168,7 @@ static bool scan_message(struct scan *s, const struct wire_type *type, uint32_t 
     return true;
 }
 
-/* ---- from protobuf-c's structs to ours */
+/* ---- Decoding: copying from protobuf-c's structs to ours. */
 
 static enum rc copy_in(const struct wire_type *type, const ProtobufCMessage *message,
                        struct wire_pool *pool, uint8_t *out);
@@ -289,7 +289,7 @@ enum rc wire_decode(const struct wire_type *type, struct bytes in, struct wire_p
     return copy_in(type, message, pool, out);
 }
 
-/* ---- from our structs to protobuf-c's */
+/* ---- Encoding: copying from our structs to protobuf-c's. */
 
 static ProtobufCMessage *copy_out(const struct wire_type *type, const uint8_t *in,
                                   struct wire_pool *pool);

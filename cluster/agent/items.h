@@ -7,7 +7,7 @@
 
 #include "cluster/topology/topology.h"
 
-#define AGENT_LEVEL 2u /* The feature level that these items need. */
+#define AGENT_LEVEL 2u /* The cluster feature level that the agent's items need. */
 #define AGENT_JOBS_KEPT 64u
 #define AGENT_REPLACE_AFTER_S 300u
 
@@ -21,7 +21,7 @@ struct agent_shape {
     bool paused;
 };
 
-/* These numbers are stored in the Raft log. */
+/* The actions that the agent can take. Their numbers are stored in the Raft log. */
 enum agent_action {
     AGENT_WAIT = 0,
     AGENT_FORGET = 1, /* Remove a node that is gone. */
@@ -44,7 +44,8 @@ struct agent_job {
     struct topo_id group, source, migration;
     uint32_t failures;
     struct bytes text, error;
-    uint64_t version, hlc; /* The Raft index and clock of the job's item. */
+    /* The Raft index and clock of the entry that last wrote the job's item. */
+    uint64_t version, hlc;
 };
 extern const struct wire_type agent_shape_wire, agent_job_wire;
 

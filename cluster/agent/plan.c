@@ -72,7 +72,7 @@ static bool is_calm(const struct agent_group *g)
     return g->wanted && g->primary->fit && g->synced == g->staying;
 }
 
-/* ---- nodes that are gone */
+/* ---- Rules for nodes that are gone for good. */
 
 static bool may_forget(const struct agent_view *v, const struct agent_node *n)
 {
@@ -96,7 +96,7 @@ static struct agent_step forget_the_gone(const struct agent_view *v)
     return NOTHING;
 }
 
-/* ---- missing replicas */
+/* ---- Rules for groups that lack replicas. */
 
 static bool succeeds_member(const struct agent_node *n, const struct agent_group *g)
 {
@@ -172,7 +172,7 @@ static struct agent_step fill_groups(const struct agent_view *v)
     return step;
 }
 
-/* ---- leaving and surplus nodes */
+/* ---- Rules for nodes that are leaving or surplus. */
 
 static struct agent_node *heir_of(const struct agent_group *g)
 {
@@ -249,7 +249,7 @@ static struct agent_step trim_groups(const struct agent_view *v)
     return NOTHING;
 }
 
-/* ---- modes */
+/* ---- Rules for the durability modes of groups. */
 
 struct agent_step agent_wanted_mode(const struct agent_view *v, struct agent_group *g)
 {
@@ -296,8 +296,8 @@ static struct agent_step set_modes(const struct agent_view *v)
     return NOTHING;
 }
 
-/* ---- copies that share a zone or machine. Each step here begins a swap that lowers the
- * overlap, and the rules above complete it. */
+/* ---- Rules for copies that share a zone or machine. Each step here begins a swap that lowers
+ * the overlap, and the rules above complete it. */
 
 static bool is_settled(const struct agent_view *v, const struct agent_group *g)
 {

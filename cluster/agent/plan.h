@@ -18,14 +18,14 @@ struct agent_step {
 };
 
 struct agent_step agent_plan(const struct agent_view *v);
-/* Computes the next step from the rules for slots alone. */
+/* Computes the next step, using only the planner's rules for slots (plan_slots.c). */
 struct agent_step agent_plan_slots(const struct agent_view *v);
 /* Returns the step that gives a group the mode it should have, or AGENT_WAIT if it already has
  * it. */
 struct agent_step agent_wanted_mode(const struct agent_view *v, struct agent_group *g);
 bool agent_mode_is_possible(const struct agent_step *step);
 
-/* ---- step.c */
+/* ---- Describing a step and carrying it out (step.c). */
 
 /* Appends a sentence that describes the step to an operator. */
 void agent_step_describe(const struct agent_step *step, struct buf *out);

@@ -9,10 +9,14 @@
 
 #define MOVE_SLOTS_MAX 2048u
 #define LOAD_SLOTS_MAX 512u
-#define GROUPS_PER_MOVE 8u          /* Each this many groups allow one more concurrent migration. */
-#define BYTES_THAT_COUNT (64 << 20) /* Data size counts if the average group has this much. */
-#define LOAD_THAT_COUNTS 30 /* Load counts if the average group uses this percentage of a CPU. */
-/* Load moves if the heaviest and lightest group differ by this part of the average weight. */
+/* One more concurrent migration is allowed for every this many groups. */
+#define GROUPS_PER_MOVE 8u
+/* Data size affects the balancing only if the average group has at least this much. */
+#define BYTES_THAT_COUNT (64 << 20)
+/* Load affects the balancing only if the average group uses this percentage of a CPU. */
+#define LOAD_THAT_COUNTS 30
+/* Slots move for balance if the heaviest and lightest group differ by this fraction of the
+ * average weight. */
 #define OUTSTANDING 0.25
 #define NOTICEABLE 0.05
 
@@ -174,7 +178,7 @@ static struct agent_step drain(const struct agent_view *v, const struct scales *
     uint32_t ceiling = (SLOT_COUNT + v->wanted - 1) / v->wanted;
     struct agent_group *target = lightest_target(v, s, source, ceiling);
     if (target != NULL) return move(v, source, target, ceiling - target->slots, reason);
-    /* The groups below their share cannot take any, so others take more than their share. */
+    /* The groups below their share cannot take any slots, so others take more than their share. */
     target = all_are_ready(v) ? lightest_target(v, s, source, SLOT_COUNT) : NULL;
     return target != NULL ? move(v, source, target, LOAD_SLOTS_MAX, reason) : NOTHING;
 }

@@ -51,7 +51,7 @@ void agent_step_describe(const struct agent_step *s, struct buf *out)
     buf_addf(out, ": %s", s->reason);
 }
 
-/* ---- the view after a step */
+/* ---- Changing the view as if a step had succeeded. */
 
 static void change_group(struct agent_node *n, struct agent_group *to)
 {
@@ -127,7 +127,7 @@ void agent_step_assume(struct agent_view *v, const struct agent_step *s)
     agent_view_count(v);
 }
 
-/* ---- entries */
+/* ---- Building the Raft entry for a step. */
 
 /* Picks the last `count` slots of `owner`, or the first `count` unowned slots if `owner` is
  * NULL. Returns the number of ranges. */

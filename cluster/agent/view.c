@@ -36,7 +36,7 @@ static struct agent_group *find_group(const struct agent_view *v, struct topo_id
     return found ? &v->groups[at] : NULL;
 }
 
-/* ---- nodes */
+/* ---- Building the view of each node. */
 
 static uint64_t room_of(const struct node_vitals *vitals)
 {
@@ -106,7 +106,7 @@ static void describe_nodes(struct agent_view *v, const struct agent_senses *sens
     }
 }
 
-/* ---- groups */
+/* ---- Building the view of each group. */
 
 static void describe_group(struct agent_view *v, struct agent_group *g,
                            const struct topo_group *topo)
@@ -159,7 +159,7 @@ static uint32_t usual_replicas(const struct topology *t)
     return usual - 1;
 }
 
-/* ---- which groups are wanted */
+/* ---- Deciding which groups the shape wants. */
 
 struct ranked {
     uint64_t rank;

@@ -10,19 +10,22 @@ struct agent_group;
 
 struct agent_node {
     const struct topo_node *topo;
-    const struct node_vitals *vitals; /* The vitals of its current incarnation, or NULL. */
+    /* The vitals (load and health figures) of the node's current incarnation, or NULL. */
+    const struct node_vitals *vitals;
     struct place place;
-    struct agent_group *group; /* NULL if it is in no group. */
+    struct agent_group *group; /* NULL if the node is in no group. */
     /* If this node is silent: a newer node with the same host and port, or NULL. */
     struct agent_node *successor;
-    uint8_t standing; /* Its enum topo_standing in the topology. */
-    bool in_sync;     /* It is in sync in its current incarnation. */
+    uint8_t standing; /* The node's enum topo_standing in the topology. */
+    bool in_sync;     /* The node is in the in-sync set in its current incarnation. */
     bool alive;
-    bool fit;  /* It is alive, has loaded its data, and reports no fault. */
-    bool gone; /* It has a successor, or is down and either leaving or silent for replace-after. */
+    bool fit; /* The node is alive, has loaded its data, and reports no fault. */
+    /* The node counts as lost for good: it has a successor, or it is down and is either leaving
+     * or has been silent for the shape's replace-after time. */
+    bool gone;
     bool leaving, witness;
-    uint64_t room_bytes;     /* The memory that it has free below 90% of its maxmemory. */
-    struct agent_node *next; /* The next member of its group. */
+    uint64_t room_bytes;     /* The memory that the node has free below 90% of its maxmemory. */
+    struct agent_node *next; /* The next member of the same group. */
 };
 
 struct agent_group {
@@ -31,8 +34,9 @@ struct agent_group {
     uint32_t slots, min_isr;
     uint8_t mode;
     double bytes_per_slot, load_per_slot; /* The load is in percent of one CPU. */
-    bool moving;                          /* Slots are migrating to or from it. */
-    bool rests; /* It has taken load from another group within the last hour. */
+    bool moving;                          /* Slots are migrating to or from the group. */
+    /* The group has taken load from another group within the last hour, so it gives none away. */
+    bool rests;
     /* agent_view_count() derives the remaining fields. */
     struct agent_node *first;
     uint32_t members, leaving, lost;
@@ -40,7 +44,7 @@ struct agent_group {
      * that are alive and in sync. */
     uint32_t staying, synced;
     uint32_t isr;
-    bool wanted; /* It is one of the groups that the shape asks for. */
+    bool wanted; /* The group is one of those that the shape asks for. */
 };
 
 struct agent_view {
@@ -51,7 +55,8 @@ struct agent_view {
     struct agent_node *nodes; /* In the same order as in the topology. */
     struct agent_group *groups;
     uint32_t nodes_count, groups_count, groups_room;
-    uint32_t serving, wanted; /* How many groups own slots, and how many are wanted. */
+    /* The number of groups that own slots, and the number that the shape asks for. */
+    uint32_t serving, wanted;
     uint32_t unowned_slots;
     bool several_zones, several_machines;
 };
@@ -68,7 +73,8 @@ struct agent_senses {
     const struct agent_shape *shape; /* A shape to try instead of the declared one, or NULL. */
 };
 
-/* The view points into the topology and the vitals, and must be freed before either changes. */
+/* Builds a view. It points into the topology and the vitals, and must be freed before either
+ * changes. */
 void agent_view_build(struct agent_view *v, const struct topology *t,
                       const struct agent_senses *senses);
 void agent_view_free(struct agent_view *v);

@@ -1,5 +1,5 @@
 /* cluster/agent/wire.c: the tables that map the messages of agent.proto to the structs of
- * items.h. */
+ * items.h. They are constant, so any thread may use them. */
 #include "cluster/agent/items.h"
 
 #include "cluster/agent/agent.pb-c.h"

@@ -81,7 +81,7 @@ static void quiet_tick(struct bus *b)
     }
 }
 
-/* ---- peers, sorted by id */
+/* ---- The list of peers, sorted by id. */
 
 /* Returns the index where the peer is, or would be inserted. */
 static uint32_t peer_index(const struct bus *b, struct topo_id id)
@@ -195,7 +195,7 @@ void bus_peer_remove(struct bus *b, struct topo_id id)
     p->close = true; /* The next tick closes its links. */
 }
 
-/* ---- reporting link changes */
+/* ---- Reporting to the bus's owner that a link is up or down. */
 
 static void tell(struct bus *b, struct bus_peer *p, bool up)
 {
@@ -281,9 +281,10 @@ enum bus_refusal bus__judge(struct bus_link *l, const char **why_out)
 static void replace(struct bus_link *old, const struct bus_link *l, bool we_decide_it)
 {
     struct bus *b = l->bus;
-    if (!old->up) return; /* It is still dialling; if it comes up, it will be the newest. */
+    /* The old link is still dialling; if it comes up, it will be the newest. */
+    if (!old->up) return;
     if (old->talk.node.incarnation != l->talk.node.incarnation) {
-        bus__link_end(old); /* It leads to a previous incarnation. */
+        bus__link_end(old); /* The old link leads to a previous incarnation. */
     } else if (we_decide_it && old->retire_at_ms == 0) {
         b->stats.duplicates++;
         old->retire_at_ms = b->now_ms + RETIRE_MS;
@@ -398,7 +399,7 @@ void bus__link_over(struct bus_link *l)
     tell(b, p, false);
 }
 
-/* ---- accepting */
+/* ---- Accepting incoming connections. */
 
 static uint32_t count_strangers(const struct bus *b, struct bus_link **oldest_out)
 {
@@ -477,7 +478,7 @@ static enum rc listen_one(struct bus *b, const char *bind, char *why_out, size_t
     return fd == -EADDRINUSE ? RC_EXISTS : RC_IO;
 }
 
-/* ---- dialling */
+/* ---- Dialling other nodes. */
 
 static const char why_not_plain[] = "plain text would go to another machine: give tls-cert-file, "
                                     "tls-key-file and tls-ca-cert-file, or write 'tls-cluster no'";
@@ -558,7 +559,7 @@ static void seeds_tick(struct bus *b)
     }
 }
 
-/* ---- timers */
+/* ---- The timers that bus_tick() drives. */
 
 /* After this process was paused, every link would look silent. This moves their timers forward
  * by the length of the pause. */
@@ -698,7 +699,7 @@ uint16_t bus_port(const struct bus *b)
     return b->port;
 }
 
-/* ---- opening and closing */
+/* ---- Opening and closing the bus. */
 
 static void set_default(uint32_t *value, uint32_t otherwise)
 {
@@ -717,7 +718,7 @@ static bool copy_text(char *into, size_t bytes, const char *text)
 static enum rc set_opts(struct bus *b, const struct bus_opts *opts, char *why_out, size_t why_bytes)
 {
     b->opts = *opts;
-    b->opts.binds = NULL; /* These are borrowed only for bus_open(). */
+    b->opts.binds = NULL; /* These pointers were borrowed only for bus_open(). */
     b->opts.announce = b->opts.tls_name_pattern = NULL;
     b->now_ms = opts->now_ms;
     b->self = (struct bus_self){.cluster = opts->cluster,

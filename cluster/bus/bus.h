@@ -51,7 +51,7 @@ struct bus_node {
     /* The bus address that it announces; "" if it cannot be dialled. */
     char address[RAFT_ADDRESS_BYTES_MAX];
     char local_ip[48]; /* The IP address of our end of the link. */
-    bool dialled;      /* We dialled it. */
+    bool dialled;      /* This node dialled the other one. */
 };
 
 struct bus_events {
@@ -76,7 +76,7 @@ struct bus_events {
     void *ctx;
 };
 
-/* Appears in `why` when a node has dialled itself. */
+/* The reason that on_meet() gets in `why` when a node has dialled itself. */
 #define BUS_WHY_SELF "that is this node itself"
 
 /* A shared key. In the hello, both ends of a link prove that they know it. */
@@ -139,7 +139,7 @@ uint16_t bus_port(const struct bus *b); /* Returns the listening port, or 0 if t
 /* Drives dialling, pings and timeouts. Call it about every 25 ms. */
 void bus_tick(struct bus *b, uint64_t now_ms);
 
-/* ---- peers */
+/* ---- Adding and removing peers, and sending messages to them. */
 
 /* A bus address, "ip:port", with an IPv6 address in brackets. */
 struct bus_address {
@@ -171,17 +171,18 @@ uint32_t bus_queued(const struct bus *b, struct topo_id to, uint16_t channel);
  * bus_tick(). */
 const struct bus_node *bus_find(const struct bus *b, struct topo_id id);
 
-/* ---- settings that may change at run time */
+/* ---- Settings that may change while the bus is open. */
 void bus_set_meta_version(struct bus *b, uint64_t version);
 /* Changes this node's identity or cluster, which closes all links. */
 void bus_set_self(struct bus *b, struct topo_cluster_id cluster, struct topo_id node,
                   uint64_t incarnation);
-/* Applies to links opened from now on. The previous context may be freed once this returns. */
+/* Sets the TLS context for links opened from now on. The previous context may be freed once this
+ * returns. */
 void bus_set_tls(struct bus *b, struct tls_context *tls);
-/* Applies to links opened from now on. The keys replace opts.secret. */
+/* Sets the shared keys for links opened from now on. They replace opts.secret. */
 void bus_set_keys(struct bus *b, const struct bus_keys *keys);
 
-/* ---- statistics */
+/* ---- Statistics about links, refusals and dropped messages. */
 
 /* Why a link was refused or closed. Functions return BUS_REFUSALS to mean "not refused". */
 enum bus_refusal {
@@ -197,7 +198,7 @@ enum bus_refusal {
     BUS_REFUSED_SLOW,        /* No hello within hello_ms. */
     /* Too many connections without a hello, too many at once, or too many guests. */
     BUS_REFUSED_CROWD,
-    BUS_REFUSED_SILENT,  /* It sent nothing, or accepted no data, for silence_ms. */
+    BUS_REFUSED_SILENT,  /* The other node sent nothing, or accepted no data, for silence_ms. */
     BUS_REFUSED_MEMORY,  /* The partly received messages of all links exceed their limit. */
     BUS_REFUSED_BY_PEER, /* The other end sent HELLO_REJECT. */
     BUS_REFUSALS,
@@ -220,14 +221,14 @@ void bus_stats(const struct bus *b, struct bus_stats *out);
 /* Describes one link, for CLUSTER LINKS. */
 struct bus_link_info {
     const struct bus_node *node;
-    uint64_t since_ms; /* When its hello completed, on the monotonic clock. */
+    uint64_t since_ms; /* When the link's hello completed, on the monotonic clock. */
     uint64_t queued_messages, queued_bytes;
     bool tls;
 };
 void bus_each_link(const struct bus *b, void (*each)(void *ctx, const struct bus_link_info *link),
                    void *ctx);
 
-/* ---- choosing TLS or plain text: the rule of `tls-cluster` */
+/* ---- Choosing between TLS and plain text, according to the setting `tls-cluster`. */
 
 enum bus_tls_wish { BUS_TLS_UNSET, BUS_TLS_YES, BUS_TLS_NO };
 enum bus_mode { BUS_MODE_TLS, BUS_MODE_PLAIN, BUS_MODE_REFUSED };

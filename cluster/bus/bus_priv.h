@@ -40,7 +40,7 @@ struct bus_link {
     struct buf out;  /* Frames that wait for the current send or the TLS handshake. */
     struct buf wire; /* The bytes of the send in flight. */
     struct bus_lane lanes[LANES];
-    uint32_t turn; /* The lane that gets the next frame: LANE_RAFT or LANE_META. */
+    uint32_t turn; /* The send queue ("lane") whose frame goes next: LANE_RAFT or LANE_META. */
     bool sending, up, ended;
     bool goodbye; /* The link was refused, and closes once `out` has been sent. */
     bool broken;  /* The next tick closes the link. */
@@ -112,7 +112,7 @@ struct bus {
     struct bus_quiet quiet[BUS_REFUSALS];
 };
 
-/* ---- link.c */
+/* ---- Opening, using and closing one connection (link.c). */
 
 /* Opens a link, which takes over fd. `expected` is the node that must answer; it is all zeros
  * for an incoming connection or a seed. Returns NULL on failure, and the caller then closes fd. */
@@ -127,7 +127,7 @@ void bus__link_tick(struct bus_link *l);
 MUST_CHECK enum rc bus__link_send(struct bus_link *l, uint16_t channel, uint8_t type,
                                   struct bytes body);
 
-/* ---- bus.c */
+/* ---- Calls by which a link reports to the bus (bus.c). */
 
 void bus__refused(struct bus *b, enum bus_refusal refusal, const char *who, const char *why);
 enum bus_refusal bus__judge(struct bus_link *l, const char **why_out);
@@ -138,12 +138,12 @@ void bus__link_up(struct bus_link *l);
 void bus__link_over(struct bus_link *l);
 const struct bus_peer *bus__peer(const struct bus *b, struct topo_id id);
 
-/* ---- bulk.c */
+/* ---- Handing a bulk connection over to another thread (bulk.c). */
 
 void bus__bulk_up(struct bus_link *l);
 void bus__bulk_gone(struct bus_link *l);
 
-/* ---- address.c */
+/* ---- Parsing bus addresses (address.c). */
 
 /* Splits "ip:port". Returns false if the text is not such an address. */
 MUST_CHECK bool bus__address_split(const char *address, char *ip_out, size_t ip_bytes,

@@ -16,7 +16,7 @@
 #define CRC_AT 12u
 #define HELD_KEEP_BYTES 4096u /* An emptied buffer keeps this much capacity. */
 
-/* ---- writing */
+/* ---- Writing frames. */
 
 void bus_frame_put(struct buf *out, const struct bus_head *head, struct bytes body)
 {
@@ -47,7 +47,7 @@ bool bus_fragment_put(struct buf *out, uint8_t version, uint16_t channel, uint8_
     return part == left;
 }
 
-/* ---- reading: one frame */
+/* ---- Reading one frame. */
 
 void bus_reader_init(struct bus_reader *r)
 {
@@ -104,7 +104,7 @@ static bool crc_fits(const uint8_t *p, size_t length)
     return crc == load32(p + CRC_AT);
 }
 
-/* ---- reading: messages of several frames */
+/* ---- Reassembling messages that span several frames. */
 
 static void part_end(struct bus_reader *r, uint32_t i)
 {
@@ -161,7 +161,7 @@ static enum bus_refusal take_frame(struct bus_reader *r, const struct bus_head *
     return BUS_REFUSALS;
 }
 
-/* ---- reading: splitting the byte stream into frames */
+/* ---- Splitting the received byte stream into frames. */
 
 /* Sets *out to the size of the frame at p, of which n bytes have arrived, or to 0 if its header
  * is still incomplete. */
@@ -188,7 +188,7 @@ static enum bus_refusal read_frame(struct bus_reader *r, const struct bus_head *
     return take_frame(r, head, body, events, go_on, why_out);
 }
 
-/* Moves bytes from `in` to `held` until that has `want` bytes or `in` is empty. */
+/* Moves bytes from `in` to `held` until `held` has `want` bytes or `in` is empty. */
 static void held_add(struct bus_reader *r, struct bytes *in, size_t want)
 {
     size_t more = want - r->held.len < in->len ? want - r->held.len : in->len;

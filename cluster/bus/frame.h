@@ -32,7 +32,7 @@ struct bus_reader {
     uint8_t version;        /* The version that frames must have. */
     uint64_t assembled;     /* Bytes held in `parts`. */
     struct buf parts[2];    /* The partly received messages of BUS_RAFT and BUS_META. */
-    uint8_t parts_type[2];  /* Their types; 0 if no message has begun. */
+    uint8_t parts_type[2];  /* The message types of `parts`; 0 if no message has begun. */
     uint64_t frames, bytes; /* Complete frames and bytes received so far. */
 };
 struct bus_reader_events {

@@ -22,7 +22,7 @@
 
 #define OR_PASSWORD ", or its password or cluster secret differs"
 
-/* ---- answers to nonces */
+/* ---- Answering nonces, which proves knowledge of a key. */
 
 struct bus_secret bus_secret_of(struct bytes password)
 {
@@ -82,7 +82,7 @@ static bool take_answers(struct answers *a, const struct bus_hello *h)
     return true;
 }
 
-/* ---- outgoing messages */
+/* ---- Sending the messages of the handshake. */
 
 static void put_message(struct buf *out, uint8_t type, const struct wire_type *wire,
                         const void *message)
@@ -280,7 +280,7 @@ static void go_up(struct feed *f)
     f->events->up(f->events->ctx, f->t);
 }
 
-/* ---- incoming messages */
+/* ---- Handling received messages. */
 
 static bool unreadable(struct feed *f)
 {

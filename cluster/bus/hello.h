@@ -76,7 +76,7 @@ struct bus_self {
 };
 
 enum bus_phase {
-    BUS_WAITS_CHALLENGE, /* We dialled. */
+    BUS_WAITS_CHALLENGE, /* This node dialled and awaits the challenge. */
     BUS_WAITS_HELLO,     /* The other node dialled. */
     BUS_WAITS_OK,        /* We dialled and have sent our hello. */
     BUS_UP,

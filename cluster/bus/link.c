@@ -22,7 +22,7 @@ static struct bus_link *link_of(struct io_stream *s)
     return container_of(s, struct bus_link, stream);
 }
 
-/* ---- lanes */
+/* ---- The send queues ("lanes"). */
 
 static uint32_t lane_of(uint16_t channel)
 {
@@ -81,7 +81,7 @@ static void fill(struct bus_link *l)
     }
 }
 
-/* ---- sending */
+/* ---- Encrypting and sending queued frames. */
 
 /* Moves `out` to `wire`, encrypting it if the link uses TLS. */
 static void seal(struct bus_link *l)
@@ -152,7 +152,7 @@ uint32_t bus_queued(const struct bus *b, struct topo_id to, uint16_t channel)
     return p != NULL && p->link != NULL ? p->link->lanes[lane_of(channel)].messages : 0;
 }
 
-/* ---- receiving */
+/* ---- Receiving data and delivering messages. */
 
 static enum bus_refusal on_judge(void *ctx, struct bus_talk *t, const char **why_out)
 {
@@ -264,7 +264,7 @@ static void on_gone(struct io_stream *s)
     mem_free(MEM_CLUSTER, l, sizeof *l);
 }
 
-/* ---- opening and closing */
+/* ---- Opening and closing a link. */
 
 static const struct io_stream_events stream_events = {
     .on_data = on_data, .on_close = on_close, .on_sent = on_sent, .on_gone = on_gone};
@@ -361,7 +361,7 @@ void bus__link_refuse(struct bus_link *l, enum bus_refusal refusal, const char *
     pump(l);
 }
 
-/* ---- timers */
+/* ---- Pings and timeouts. */
 
 static void up_tick(struct bus_link *l)
 {

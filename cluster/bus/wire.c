@@ -1,5 +1,6 @@
-/* cluster/bus/wire.c: the tables that map the messages of bus.proto to the structs of hello.h. A
- * unit test checks each table against its protobuf descriptor. */
+/* cluster/bus/wire.c: the tables that map the messages of bus.proto to the structs of hello.h.
+ * They are constant, so any thread may use them. A unit test checks each table against its
+ * protobuf descriptor. */
 #include "cluster/bus/hello.h"
 
 #include "cluster/bus/bus.pb-c.h"

@@ -15,7 +15,8 @@ struct delta_backlog {
 };
 
 void delta_backlog_init(struct delta_backlog *b);
-void delta_backlog_clear(struct delta_backlog *b); /* Frees its memory; the backlog stays usable. */
+/* Frees the entries; the backlog stays usable. */
+void delta_backlog_clear(struct delta_backlog *b);
 void delta_backlog_add(struct delta_backlog *b, const struct ctl_delta *delta);
 /* Returns one Deltas message with entries that follow *version, and advances *version past them.
  * The result is empty if the backlog has no entry that directly follows *version. */

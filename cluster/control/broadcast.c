@@ -56,7 +56,7 @@ void broadcast_link(struct broadcast *b, struct topo_id node, bool up)
     }
 }
 
-/* ---- sending */
+/* ---- Sending batches in pieces. */
 
 static size_t cost_of(const struct broadcast_batch *batch)
 {
@@ -127,7 +127,7 @@ void broadcast_send(struct broadcast *b, struct loop *l)
     }
 }
 
-/* ---- receiving */
+/* ---- Reassembling received pieces. */
 
 static void take_piece(struct broadcast_link *k, const struct meta_piece *piece,
                        void (*arrives)(struct buf batch))

@@ -19,9 +19,10 @@ struct broadcast { /* Zero-initialise before use. */
 };
 
 void broadcast_link(struct broadcast *b, struct topo_id node, bool up);
-/* Takes ownership of `batch`. */
+/* Queues `batch` for all linked nodes, and takes ownership of it. */
 void broadcast_add(struct broadcast *b, struct buf batch, bool own_group_only);
-void broadcast_send(struct broadcast *b, struct loop *l); /* Call in every event-loop iteration. */
+/* Feeds the queued batches to the links. Call it in every event-loop iteration. */
+void broadcast_send(struct broadcast *b, struct loop *l);
 /* Handles one piece of a batch. When the batch is complete, `arrives` is called and takes
  * ownership of it. Returns false if the message is not a broadcast. */
 bool broadcast_receive(struct broadcast *b, struct topo_id from, uint16_t channel, uint8_t type,

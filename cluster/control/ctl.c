@@ -15,7 +15,7 @@
 /* The pause between attempts to register this node's incarnation and addresses. */
 #define UPDATE_REST_MS 1000u
 
-/* ---- the state machine */
+/* ---- Applying committed entries to the topology. */
 
 /* Returns this node's id in the topology of a node that is alone. If a power loss interrupted
  * CLUSTER RESET HARD, the topology can list several ids; the one in use is the one that has a
@@ -105,7 +105,7 @@ struct rl_machine ctl__machine(struct ctl *c)
     return (struct rl_machine){.apply = apply, .save = save, .restore = restore, .ctx = c};
 }
 
-/* ---- calls */
+/* ---- Calls, which are this node's pending proposals. */
 
 const char *ctl_failure(const struct ctl *c)
 {
@@ -381,7 +381,7 @@ static void look_at_self(struct ctl *c)
     c->updating = ctl_propose(c, &c->update, TOPO_NODE_UPDATE, &update, &why);
 }
 
-/* ---- life cycle */
+/* ---- Creating, running and closing a ctl. */
 
 struct ctl *ctl__new(const struct ctl_opts *opts)
 {

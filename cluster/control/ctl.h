@@ -93,7 +93,8 @@ void ctl_set_self(struct ctl *c, const struct ctl_self *self);
 MUST_CHECK bool ctl_receive(struct ctl *c, uint64_t now_ms, uint64_t from, uint16_t channel,
                             uint8_t type, struct bytes body);
 
-/* ---- proposals. The caller embeds a ctl_call in its own state and keeps it until `done` runs. */
+/* ---- Proposing changes. The caller embeds a ctl_call in its own state and keeps it until
+ * `done` runs. */
 
 enum ctl_outcome {
     CTL_APPLIED,
@@ -132,14 +133,14 @@ MUST_CHECK bool ctl_propose(struct ctl *c, struct ctl_call *call, uint32_t type,
 #define CTL_JOINING "this node is joining a cluster: try again in a moment"
 #define CTL_NO_QUORUM "the Raft log has no leader: most of its voters cannot be reached"
 
-/* ---- committed state received from other nodes */
+/* ---- Taking in committed state that other nodes have sent. */
 /* Applies committed entries. Returns false if it could not apply all, usually because earlier
  * ones are missing. */
 MUST_CHECK bool ctl_observe_entries(struct ctl *c, const struct ctl_delta *deltas, uint32_t count);
 void ctl_observe_snapshot(struct ctl *c, struct bytes snapshot);
 
-/* ---- changing clusters. The functions with why_out run the event loop until they finish, so do
- * not call them from a callback. */
+/* ---- Joining and leaving clusters. The functions with why_out run the event loop until they
+ * finish, so do not call them from a callback. */
 
 /* Sets the IP address that this node announces if ctl_self has none. */
 void ctl_set_found_ip(struct ctl *c, const char *ip);
@@ -165,7 +166,7 @@ MUST_CHECK enum rc ctl_recover(struct ctl *c, struct topo_cluster_id cluster, bo
 /* Returns the Raft log, for changing the voters, or NULL with the standalone driver. */
 struct rl *ctl_raft(struct ctl *c);
 
-/* ---- reading the state, between callbacks */
+/* ---- Reading the ctl's state. Call these functions between callbacks. */
 const struct topology *ctl_topology(const struct ctl *c);
 struct topo_id ctl_me(const struct ctl *c);
 /* Returns why the log has stopped, or NULL if it can be written. */

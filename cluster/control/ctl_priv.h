@@ -26,7 +26,7 @@ struct ctl_driver {
 };
 
 enum call_place {
-    CALL_WAITS,  /* Waits for a leader, or for space in the log's queue. */
+    CALL_WAITS,  /* The call waits for a leader, or for space in the log's queue. */
     CALL_IN_LOG, /* This node is the leader, and log_call is in flight. */
     CALL_SENT,   /* Forwarded to the leader `sent_to`. */
     CALL_KNOWN,  /* The leader has answered, but entry `index` is not yet applied here. */
@@ -81,7 +81,7 @@ struct ctl {
     struct ctl_remote *remote; /* Forwarded proposals of other members that are in flight. */
 };
 
-/* ---- ctl.c */
+/* ---- Applying entries and tracking proposals (ctl.c). */
 struct ctl *ctl__new(const struct ctl_opts *opts);
 struct rl_machine ctl__machine(struct ctl *c);
 /* Returns the result of the entry at `index`, or NULL if it is no longer kept. */
@@ -94,28 +94,30 @@ struct topo_node_info ctl__info(const struct ctl *c, uint64_t incarnation);
 bool ctl__says(const struct ctl *c, const struct topo_node_info *old);
 struct topo_id ctl__find_me(const struct ctl *c);
 void ctl__look_at_calls(struct ctl *c);
-void ctl__close_log(struct ctl *c); /* Also ends all pending calls. */
+void ctl__close_log(struct ctl *c); /* Closes the log and ends all pending calls. */
 
-/* ---- ctl_copy.c. The setters take ownership of the topology. */
+/* ---- The topology copy that does not come from the local Raft log (ctl_copy.c). The setters
+ * take ownership of the topology. */
 void ctl__set_copy(struct ctl *c, struct topology *copy); /* NULL switches back to c->applied. */
 void ctl__set_applied(struct ctl *c, struct topology *applied);
 void ctl__use_newest(struct ctl *c);
-/* Writes the reason for a failure to the server log. */
+/* Builds a topology from a snapshot. The reason for a failure goes to the server log. */
 enum rc ctl__restore(struct bytes snapshot, struct topology **out);
 enum rc ctl__clone(const struct topology *t, struct topology **out);
 struct member ctl__member(const struct ctl *c);
 void ctl__save_copy(struct ctl *c); /* Saves the member file if the topology has changed. */
 
-/* ---- ctl_start.c. ctl__settle() makes a starting node a complete cluster of one, with either
- * driver. */
+/* ---- Startup (ctl_start.c). ctl__settle() makes a starting node a complete cluster of one,
+ * with either driver. */
 enum rc ctl__settle(struct ctl *c, char *why, size_t why_bytes);
 
-/* ---- the drivers. Each opens the log in the directory, which the caller has locked. */
+/* ---- The log drivers (ctl_solo.c, ctl_raft.c). Each opens the log in the directory, which the
+ * caller has locked. */
 enum rc ctl__solo_open(struct ctl *c, char *why, size_t why_bytes);
 enum rc ctl__raft_open(struct ctl *c, uint64_t id, const struct rl_members *first, char *why,
                        size_t why_bytes);
 
-/* ---- ctl_forward.c */
+/* ---- Forwarding proposals to the Raft leader (ctl_forward.c). */
 void ctl__forward(struct ctl *c, struct ctl_call *call, uint64_t leader);
 bool ctl__forward_receive(struct ctl *c, uint64_t from, uint8_t type, struct bytes body);
 

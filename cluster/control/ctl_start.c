@@ -95,7 +95,7 @@ enum rc ctl__settle(struct ctl *c, char *why, size_t why_bytes)
     return propose_now(c, TOPO_GROUP_CREATE, &create, why, why_bytes);
 }
 
-/* ---- opening */
+/* ---- Opening the Raft log. */
 
 static enum rc open_alone(struct ctl *c, char *why, size_t why_bytes)
 {
@@ -266,7 +266,7 @@ enum rc ctl_open_member(const struct ctl_opts *opts, uint64_t id, const struct r
     return end(c, rc, out);
 }
 
-/* ---- changing clusters */
+/* ---- Joining and leaving clusters. */
 
 enum rc ctl_become_member(struct ctl *c, char *why_out, size_t why_bytes)
 {

@@ -1,9 +1,10 @@
 /* cluster/control/loop.c: the event loop of the control thread. Each iteration handles I/O
- * completions and messages, then posts, then timers, and finally starts the proposals that these
- * made.
+ * completions and messages, then posts (callbacks from other threads), then timers, and finally
+ * starts the proposals that these made.
  *
- * A message is dispatched to membership, to a part or to the Raft log. From a node of another
- * cluster, only the messages of CLUSTER MEET are accepted. */
+ * A message is dispatched to the membership code, to a registered module (struct loop_part) or
+ * to the Raft log. From a node of another cluster, only the messages of CLUSTER MEET are
+ * accepted. */
 #include "cluster/control/loop_priv.h"
 
 #include <sched.h>
@@ -16,7 +17,8 @@
 #include "shard/base/rng.h"
 
 #define TICK_MS 25u
-#define CHORE_REST_MS 500u /* The pause after a chore has failed. */
+/* The pause after a chore (one of the loop's own proposals) has failed. */
+#define CHORE_REST_MS 500u
 
 #define EACH_PART(l, callback, ...)                                                                \
     for (uint32_t part_ = 0; part_ < (l)->opts.parts_count; part_++)                               \
@@ -42,7 +44,7 @@ const struct topo_group *loop__own_group(struct loop *l)
     return g;
 }
 
-/* ---- sending. The bus counts lost messages; a sender that needs an answer resends. */
+/* ---- Sending messages. The bus counts lost ones; a sender that needs an answer resends. */
 
 void loop__send(struct loop *l, struct topo_id to, uint8_t type, const struct wire_type *table,
                 const void *message)
@@ -92,7 +94,7 @@ bool loop__propose(struct loop *l, struct chore *chore, uint32_t type, const voi
     return chore->busy;
 }
 
-/* ---- receiving */
+/* ---- Decoding and dispatching received messages. */
 
 enum sender { OURS = 1, FOREIGN = 2 };
 static const struct handling {
@@ -150,7 +152,7 @@ static bool on_message(void *ctx, const struct bus_node *from, uint16_t channel,
     return p->raft_id != 0 && ctl_receive(l->ctl, l->now_ms, p->raft_id, channel, type, body);
 }
 
-/* ---- links */
+/* ---- Accepting links and reacting to their changes. */
 
 static void on_link(void *ctx, const struct bus_node *node, bool up)
 {
@@ -251,7 +253,7 @@ void membership_configure(struct loop *l, const struct membership_settings *sett
     l->settings = *settings;
 }
 
-/* ---- life cycle */
+/* ---- Opening, running and closing the loop. */
 
 static uint64_t read_clock(const struct loop *l)
 {
@@ -430,7 +432,7 @@ uint64_t loop_now_ms(const struct loop *l)
     return l->now_ms;
 }
 
-/* ---- callable from any thread */
+/* ---- Functions that any thread may call. */
 
 void loop_stop(struct loop *l)
 {

@@ -39,14 +39,14 @@ struct loop_opts {
      * cluster/membership/membership.h manages the voters. */
     const struct rl_members *members;
     uint64_t id; /* This node's Raft id in `members`. */
-    /* Membership asks these about the node's data: whether it has any keys, and its replication
-     * offset (0 for a replica without data). */
+    /* Callbacks through which the membership code learns whether this node has any keys, and its
+     * replication offset (0 for a replica without data). */
     bool (*has_keys)(void);
     uint64_t (*offset)(void);
-    /* Its pointers are borrowed until loop_close(). The loop fills in io, now_ms, cluster, node,
-     * incarnation and events. */
+    /* The options of the bus, whose pointers are borrowed until loop_close(). The loop fills in
+     * io, now_ms, cluster, node, incarnation and events. */
     struct bus_opts bus;
-    const struct loop_part *const *parts; /* Borrowed until loop_close(). */
+    const struct loop_part *const *parts; /* The modules to run. Borrowed until loop_close(). */
     uint32_t parts_count;
     /* Called at the end of every event-loop iteration. May be NULL. */
     void (*on_turn)(void *ctx, struct loop *l);
@@ -56,7 +56,7 @@ struct loop_opts {
 /* Opens the Raft log and the bus, blocking. Fails like ctl_open_*() and bus_open(). */
 MUST_CHECK enum rc loop_open(const struct loop_opts *opts, struct loop **out, char *why_out,
                              size_t why_bytes);
-void loop_run(struct loop *l); /* Returns after loop_stop(). */
+void loop_run(struct loop *l); /* Runs the event loop until loop_stop() is called. */
 void loop_close(struct loop *l);
 
 struct ctl *loop_ctl(struct loop *l);
@@ -67,7 +67,7 @@ void loop_wake_in(struct loop *l, uint32_t ms);
 /* Returns the Raft leader as far as this node knows, or all zeros if there is none. */
 struct topo_id loop_leader(const struct loop *l);
 
-/* ---- callable from any thread. Call loop_stop() once, after the last loop_post(). */
+/* ---- Functions that any thread may call. Call loop_stop() once, after the last loop_post(). */
 void loop_stop(struct loop *l);
 /* A post is a callback that another thread queues for the control thread. The posts of one
  * thread run in order. loop_close() runs those that are still queued. */

@@ -20,23 +20,25 @@
 /* Another node that is in the topology or has a link to this one. */
 struct peer {
     struct topo_id id;
-    bool listed; /* It is in the topology. */
-    /* Its number in the topology and its Raft id. They are equal unless its status message says
-     * otherwise; 0 if unknown. */
+    bool listed; /* The peer is listed in the topology. */
+    /* The peer's number in the topology and its Raft id. They are equal unless its status
+     * message says otherwise; 0 if unknown. */
     uint64_t number, raft_id;
-    uint64_t dial_at_ms; /* When to give its address to the bus; 0 once that is done. */
+    uint64_t dial_at_ms; /* When to give the peer's address to the bus; 0 once that is done. */
     uint64_t drop_at_ms; /* When to drop the peer if it is not in the topology. */
-    uint64_t heard_ms;   /* When its last status came, or when this node began to watch it. */
+    /* When the peer's last status message came, or when this node began to watch the peer. */
+    uint64_t heard_ms;
     bool has_status, log_failed;
-    bool owes_status;     /* It has sent no status since its link came up. */
-    uint32_t address_crc; /* A checksum of its address in the topology, to detect changes. */
+    bool owes_status;     /* The peer has sent no status message since its link came up. */
+    uint32_t address_crc; /* A checksum of the peer's address in the topology, to detect changes. */
     uint64_t offset;
-    struct buf suspects; /* The nodes that it suspects: struct meta_name, sorted by id. */
-    struct buf snapshot; /* The topology snapshot that it is pulling from this node. */
+    /* The nodes that the peer suspects of having failed: struct meta_name, sorted by id. */
+    struct buf suspects;
+    struct buf snapshot; /* The topology snapshot that the peer is pulling from this node. */
     /* On the leader: until this time the peer counts as retiring, which means that it should
      * lose its vote. */
     uint64_t retiring_until_ms;
-    bool replica; /* It is a replica. Valid only while loop.roles.stable is set. */
+    bool replica; /* The peer is a replica. Valid only while loop.roles.stable is set. */
 };
 
 /* The Raft leader and the voters, as the leader last reported them. */
@@ -55,8 +57,8 @@ struct watched {
 };
 #define WATCH_ALL UINT32_MAX
 
-/* A proposal that the loop makes on its own initiative, one at a time. A failure needs no
- * handling, because a later tick finds the same need and proposes again. */
+/* A chore is a Raft proposal that the loop makes on its own initiative, one at a time. A failure
+ * needs no handling, because a later tick finds the same need and proposes again. */
 struct chore {
     struct ctl_call call;
     struct loop *loop;
@@ -117,14 +119,15 @@ struct loop {
     uint64_t quorum_changed_ms; /* On the leader: when the leadership or the voters last changed. */
     uint64_t status_at_ms, health_tick_ms;
     struct watched watched;
-    bool statuses_owed; /* Some peer still owes a status. */
+    bool statuses_owed; /* Some peer has sent no status message since its link came up. */
     bool had_data;      /* This node's last status had a nonzero replication offset. */
     bool data_is_news;  /* had_data has changed, and not all nodes have been notified. */
     uint32_t rotation;  /* Picks the next unwatched node to get a status. */
     struct chore verdicts[LOOP_VERDICTS_MAX], forming;
-    uint32_t verdicts_count; /* How many verdicts the last round proposed. */
-    struct topo_id group;    /* Caches the id of this node's group. */
-    uint64_t in_group_ms;    /* When this node was last a member of a group. */
+    /* How many verdicts (a node is down, or up again) the last round proposed. */
+    uint32_t verdicts_count;
+    struct topo_id group; /* Caches the id of this node's group. */
+    uint64_t in_group_ms; /* When this node was last a member of a group. */
     struct pull pull;
     struct delta_backlog backlog;
     /* The version last pushed to observers, and the earliest time of the next push. */
@@ -159,7 +162,7 @@ static inline bool loop__leads(const struct loop *l)
     return loop__is_me(l, l->quorum.leader);
 }
 
-/* ---- loop.c */
+/* ---- The event loop itself (loop.c). */
 void loop__turn(struct loop *l); /* Runs one event-loop iteration. */
 /* Returns NULL if this node is in no group. */
 const struct topo_group *loop__own_group(struct loop *l);
@@ -187,7 +190,7 @@ union meta_message {
 };
 typedef void loop_handler(struct loop *l, struct peer *from, const union meta_message *m);
 
-/* ---- peers.c */
+/* ---- The list of peers and their links (peers.c). */
 struct peer *peers__find(const struct loop *l, struct topo_id id);
 struct peer *peers__by_raft_id(const struct loop *l, uint64_t raft_id);
 /* Finds or adds the peer for a linked node. Returns NULL if out of memory. */
@@ -200,10 +203,10 @@ void peers__learn_ip(struct loop *l, struct topo_id by_link_with);
 void peers__tick(struct loop *l);
 void peers__drop_all(struct loop *l);
 
-/* ---- health.c */
+/* ---- Status messages and failure detection (health.c). */
 loop_handler health__on_status, health__on_ask;
 void health__on_link(struct loop *l, struct peer *p);
-/* If `to` is NULL, sends to all watched nodes. */
+/* Sends this node's status to `to`, or to all watched nodes if `to` is NULL. */
 void health__send_status(struct loop *l, const struct peer *to);
 void health__take_own_log(struct loop *l);
 bool health__is_alive(const struct loop *l, const struct peer *p);
@@ -211,7 +214,7 @@ struct place health__place(const struct loop *l, struct topo_id node);
 bool health__votes(const struct loop *l, struct topo_id node);
 void health__tick(struct loop *l);
 
-/* ---- observe.c */
+/* ---- Keeping the topology current on nodes without a vote (observe.c). */
 loop_handler observe__on_deltas, observe__on_pull, observe__on_piece;
 void observe__on_apply(void *loop, const struct ctl_delta *delta);
 void observe__push(struct loop *l); /* Pushes new entries to observers, if a push is due. */
@@ -220,13 +223,13 @@ void observe__pull(struct loop *l, struct topo_id from);
 void observe__end_pull(struct loop *l);
 void observe__tick(struct loop *l);
 
-/* ---- voters.c */
+/* ---- Choosing the Raft voters (voters.c). */
 loop_handler voters__on_retire;
 /* Asks the leader to take away the node's vote. Repeat the call until the vote is gone. */
 void voters__retire(struct loop *l, struct topo_id node);
 void voters__tick(struct loop *l);
 
-/* ---- meet.c */
+/* ---- CLUSTER MEET: deciding which of two nodes joins the other (meet.c). */
 loop_handler meet__on_ask_offer, meet__on_offer;
 void meet__on_dialled(void *loop, const char *address, const struct bus_node *node,
                       const char *why);
@@ -235,23 +238,23 @@ bool meet__can_join(struct loop *l);
 void meet__tick(struct loop *l);
 void meet__cancel(struct loop *l, const char *why);
 
-/* ---- join.c */
+/* ---- The protocol by which a node joins a cluster (join.c). */
 loop_handler join__on_invite, join__on_join, join__on_welcome, join__on_refuse;
 void join__begin(struct loop *l, struct topo_id host);
 void join__tick(struct loop *l);
 void join__close(struct loop *l); /* Call after all ctl calls have ended. */
 
-/* ---- leave.c */
+/* ---- CLUSTER FORGET and CLUSTER RESET (leave.c). */
 void leave__tick(struct loop *l);
 void leave__close(struct loop *l); /* Call after all ctl calls have ended. */
 
-/* ---- seeds.c */
+/* ---- Joining through the seed addresses of `cluster-join` (seeds.c). */
 void seeds__on_dialled(struct loop *l, const char *address, const struct bus_node *node,
                        const char *why);
 void seeds__on_offer(struct loop *l, struct topo_id from, const struct meta_offer *offer);
 uint32_t seeds__others(const struct loop *l);
 
-/* ---- form.c */
+/* ---- Creating groups without a command from an operator (form.c). */
 void form__tick(struct loop *l);
 
 #endif

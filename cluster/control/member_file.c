@@ -30,7 +30,7 @@ void member_file_init(struct member_file *f, struct io *io, const char *dir)
     (void)snprintf(f->temporary, sizeof f->temporary, "%s/member.new", dir);
 }
 
-/* ---- reading */
+/* ---- Reading the member file. */
 
 static enum rc parse(struct bytes file, struct member *out, struct buf *why)
 {
@@ -70,7 +70,7 @@ enum rc member_file_read(const struct member_file *f, struct member *out, char *
     return rc;
 }
 
-/* ---- writing: open, write and sync, rename */
+/* ---- Replacing a file: open a temporary file, write and sync it, rename it. */
 
 static void finish(struct member_file *f, int error)
 {

@@ -18,9 +18,9 @@ enum meta_message_type {
     META_JOIN = 9,   /* The body of an ABSORB entry. */
     /* No body. The receiver is now in the sender's topology and should pull it. */
     META_WELCOME = 10,
-    META_REFUSE = 11,      /* The reason, as text. */
-    META_RETIRE = 12,      /* A Name, sent to the leader: that node should lose its vote. */
-    META_BROADCAST = 13,   /* A Piece of a batch of published messages. */
+    META_REFUSE = 11, /* The reason, as text. */
+    META_RETIRE = 12, /* Asks the leader to take a node's vote away. The body is a Name message. */
+    META_BROADCAST = 13,   /* Part of a batch of published messages. The body is a Piece message. */
     META_ASK_APPLIED = 40, /* This and the next type belong to node/catalog/log.c. */
     META_HAS_APPLIED = 41,
     META_SENTINEL = 42, /* No body. Clients are using the sender as a sentinel. */
@@ -36,7 +36,7 @@ struct meta_propose {
     uint64_t incarnation, counter, done_below;
     struct bytes entry;
 };
-/* These numbers are part of the protocol. */
+/* The outcome of a forwarded proposal. The numbers are part of the protocol. */
 enum meta_outcome { META_APPLIED = 1, META_NOT_LEADER = 2, META_UNKNOWN = 3, META_STALE = 4 };
 struct meta_result {
     uint64_t incarnation, counter;

@@ -1,5 +1,5 @@
 /* cluster/control/meta_wire.c: the tables that map the messages of meta.proto to the structs of
- * meta.h. */
+ * meta.h. They are constant, so any thread may use them. */
 #include "cluster/control/meta.h"
 
 #include "cluster/control/meta.pb-c.h"

@@ -33,7 +33,7 @@ void group_free(struct group *g)
     mem_free(MEM_CLUSTER, g, sizeof *g);
 }
 
-/* ---- members */
+/* ---- Tracking the members of the group. */
 
 static const struct topo_group_member *find_member(const struct topo_group *topo,
                                                    struct topo_id node)
@@ -96,7 +96,7 @@ static void update_peers(struct group *g)
     assert(t->peers_count + 1 == g->topo->members_count);
 }
 
-/* ---- heartbeats */
+/* ---- Sending and receiving heartbeats. */
 
 static void count_lost(struct group *g, struct group_position other)
 {
@@ -137,7 +137,7 @@ static void send_beats(struct group *g)
     if (due) g->sent_ms = g->in.now_ms;
 }
 
-/* ---- the Raft log */
+/* ---- Proposing entries, and probing whether the Raft log answers. */
 
 bool group__propose(struct group *g, uint32_t type, const void *body)
 {
@@ -172,7 +172,7 @@ bool group__log_answers(struct group *g)
     return log_answered_within(g, tenths(g, 10));
 }
 
-/* ---- the data plane */
+/* ---- Passing orders (orders.h) to the data plane. */
 
 bool group__obeyed(const struct group *g)
 {
@@ -255,7 +255,7 @@ static void watch_request(struct group *g, bool active)
     g->request.kind = GROUP_NO_REQUEST;
 }
 
-/* ---- a step */
+/* ---- One step of the state machine. */
 
 static void begin_tenure(struct group *g)
 {
@@ -263,8 +263,8 @@ static void begin_tenure(struct group *g)
     uint64_t opens_ms = 0;
     if (old->bound && same_life(g->next.primary, g->in.me)) {
         /* If this member was not in sync, the previous primary relied on a lease from the Raft
-         * log rather than from it. That lease can no longer be renewed; wait until it has
-         * expired. */
+         * log rather than from this member. That lease can no longer be renewed; wait until it
+         * has expired. */
         if (!old->was_in_sync && guard(ELIGIBLE_WAITS))
             opens_ms = g->in.now_ms + grace_ms(later(g->primary_lease_ms, tenths(g, 10)));
         g->promoted_at = g->in.report->position;
@@ -335,9 +335,9 @@ bool group_step(struct group *g, const struct group_inputs *in)
     if (active) take_part(g);
     watch_request(g, active);
     give_orders(g);
-    /* After a restart, the data plane finds its position only once it has the first orders. A
-     * heartbeat before that would claim that this member has no data, and a member with less
-     * could be promoted. */
+    /* After a restart, the data plane finds its position only once it has its first orders
+     * (orders.h). A heartbeat before that would claim that this member has no data, and a member
+     * with less could be promoted. */
     bool has_reported = in->report->intact || in->report->serial != 0;
     if (active && has_reported) send_beats(g);
     return g->hurry;

@@ -72,7 +72,7 @@ void group_receive(struct group *g, struct topo_id from, const struct group_beat
  * this node's topology includes it. Otherwise it may still be applied later. */
 void group_proposed(struct group *g, bool decided);
 
-/* ---- CLUSTER FAILOVER */
+/* ---- Promotion on request (CLUSTER FAILOVER). */
 
 enum group_request {
     GROUP_NO_REQUEST,
@@ -84,7 +84,7 @@ enum group_request {
  * why it cannot. */
 void group_request(struct group *g, enum group_request request);
 
-/* ---- status, as of the last step */
+/* ---- The member's status as of the last group_step(). */
 
 struct group_status {
     const struct group_orders *orders;
@@ -102,8 +102,8 @@ struct group_status {
 };
 struct group_status group_status(const struct group *g);
 
-/* ---- the rules that safety rests on. The simulator turns each one off and must then find a
- * violation. */
+/* ---- Guards are the rules that the protocol's safety rests on. The simulator turns each one
+ * off and must then find a violation. */
 
 // clang-format off
 #define GROUP_GUARDS(X) \

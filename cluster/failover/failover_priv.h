@@ -25,38 +25,43 @@ enum beat_flag {
     /* The replica is shutting down, and waits to be taken out of the in-sync set. */
     BEAT_STOPS = 16,
 };
-/* How good a member's data is for promotion; higher is better. */
+/* A claim says how good a member's data is for promotion; higher is better. */
 enum claim {
     CLAIM_NONE = 0,
     CLAIM_EMPTY = 1,     /* The former primary, restarted without a WAL. */
-    CLAIM_BEHIND = 2,    /* It has a complete copy, but commits went on without it. */
-    CLAIM_ON_DISK = 3,   /* It was in sync or eligible, and has restarted from its WAL. */
-    CLAIM_IN_MEMORY = 4, /* It is in sync or eligible. */
+    CLAIM_BEHIND = 2,    /* The member has a complete copy, but commits went on without it. */
+    CLAIM_ON_DISK = 3,   /* The member was in sync or eligible, and has restarted from its WAL. */
+    CLAIM_IN_MEMORY = 4, /* The member is in sync or eligible. */
 };
 
 /* Another member of the group, in the incarnation that the topology lists for it. */
 struct peer {
     struct topo_member who;
-    struct group_beat beat; /* Its last heartbeat in the group's current history. */
+    struct group_beat beat; /* The peer's last heartbeat in the group's current history. */
     bool beat_is_new;
-    uint64_t heard_ms; /* When its last heartbeat came; 0 if none has. */
+    uint64_t heard_ms; /* When the peer's last heartbeat came; 0 if none has. */
     /* Only the primary uses the remaining fields. */
-    /* The start and end of the newest lease that it granted. */
+    /* The start and end of the newest lease that the peer granted. */
     uint64_t granted_ms, lease_until_ms;
-    uint64_t synced_ms; /* It has everything that was written before this time. */
+    uint64_t synced_ms; /* The peer has everything that was written before this time. */
     /* How much of the time since synced_ms the primary itself was stalled. */
     uint64_t excused_ms;
-    uint64_t stops_ms; /* Since when its heartbeats have BEAT_STOPS; 0 if they do not. */
+    /* When the peer's heartbeats began to have BEAT_STOPS; 0 if they do not have it. */
+    uint64_t stops_ms;
 };
 
-/* A change that the primary prepares with one replica: its entry into the in-sync set, or a handover. */
+/* An attempt is a change that the primary prepares with one replica: the replica's entry into
+ * the in-sync set, or a handover to it. */
 struct attempt {
     enum {
         ATTEMPT_NONE,
         ATTEMPT_ORDERED, /* The workers have been given new orders (orders.h). */
-        /* The orders are in force since obeyed_ms, and the replica must get all earlier writes. */
+        /* The workers have followed the new orders since obeyed_ms, and the replica must now get
+         * all earlier writes. */
         ATTEMPT_CATCH_UP,
-        ATTEMPT_BOUND, /* The entry may be applied at any time until the group leaves `epoch`. */
+        /* The Raft entry was proposed, and may be applied at any time until the group leaves
+         * `epoch`. */
+        ATTEMPT_BOUND,
     } stage;
     struct topo_member with;
     uint64_t began_ms, obeyed_ms, epoch;
@@ -66,16 +71,17 @@ struct attempt {
  * another primary. */
 struct tenure {
     uint64_t began_ms;
-    uint64_t unserved_ms; /* Since when commands are held back; 0 if they are not. */
+    uint64_t unserved_ms; /* When commands began to be held back; 0 if they are not. */
     uint32_t peers_count;
     struct peer peers[TOPOLOGY_MEMBERS_MAX];
     /* These fields are used on the primary. */
     uint64_t opens_ms; /* Until this time the previous primary may still hold a lease. */
-    bool opened;       /* Everything that it had at its promotion is committed, so it may serve. */
+    /* Everything that the primary had at its promotion is committed, so it may serve. */
+    bool opened;
     struct attempt join, handover;
     struct topo_id successor; /* See group_status.successor. */
     /* These fields are used on the other members. */
-    uint64_t gone_ms; /* Since when the primary counts as gone; 0 if it does not. */
+    uint64_t gone_ms; /* When the primary began to count as gone; 0 if it does not. */
     /* This member's promotion may be applied at any time until the group leaves bound_epoch. */
     bool bound;
     uint64_t bound_epoch, bound_ms;
@@ -94,8 +100,8 @@ struct group {
     uint64_t next_lease_ms;
     bool hurry;
 
-    /* The orders last given. The next two fields are the lease last set and the heartbeat last
-     * sent. */
+    /* The orders (orders.h) last given to the data plane. The next two fields are the lease last
+     * set and the heartbeat last sent. */
     struct group_orders orders;
     uint64_t lease_until_ms;
     struct group_beat sent;
@@ -147,7 +153,7 @@ static inline uint64_t grace_ms(uint64_t lease_ms)
     return lease_ms + (guard(CLOCK_MARGIN) ? lease_ms / 10 + 2 : 0);
 }
 
-/* ---- failover.c */
+/* ---- Helpers that every member uses (failover.c). */
 const struct topo_group_member *group__member(const struct group *g, struct topo_id node);
 /* Returns NULL if there is no such peer. */
 struct peer *group__peer(struct group *g, struct topo_id node);
@@ -155,7 +161,7 @@ struct peer *group__peer(struct group *g, struct topo_id node);
  * of primary. */
 uint64_t group__since(const struct group *g, uint64_t then_ms);
 bool group__hears(const struct group *g, const struct peer *p);
-/* True if the data plane follows the orders last given. */
+/* Returns true if the data plane follows the orders (orders.h) that it was last given. */
 bool group__obeyed(const struct group *g);
 /* Proposes an entry. Returns false if that is not possible now; a later step will see the same
  * need and try again. */

@@ -31,7 +31,8 @@ enum group_role {
      * has just started, is running for promotion, or has lost its primary. */
     GROUP_FENCED,
     GROUP_REPLICA, /* Replicates from `primary`, only in that incarnation and `history`. */
-    GROUP_PRIMARY, /* Before it serves, it applies everything that it acknowledged as a replica. */
+    /* Acts as primary, after applying everything that it acknowledged as a replica. */
+    GROUP_PRIMARY,
 };
 
 /* How the node treats data commands, including reads, for the slots of which it is the primary. */
@@ -47,7 +48,8 @@ struct group_orders {
     enum group_role role;
     enum group_service service;
     struct topo_id group;
-    /* Also changes with the slots and the in-sync set; replication streams survive that. */
+    /* The group's epoch. Unlike `history`, it also changes with the slots and the in-sync set;
+     * replication streams survive such a change. */
     uint64_t epoch;
     uint64_t history; /* Changes with every promotion; streams of another history are refused. */
     enum topo_mode mode;
@@ -60,7 +62,7 @@ struct group_orders {
     uint32_t replicas_count;
     struct group_replica {
         struct topo_member who;
-        /* Commits wait for it, because it is in the in-sync set or about to enter it. */
+        /* Commits wait for this replica, because it is in the in-sync set or about to enter it. */
         bool awaited;
     } replicas[TOPOLOGY_MEMBERS_MAX];
 };
@@ -68,7 +70,7 @@ struct group_orders {
 /* How much data a member has. Positions are compared by `history` first; all zeros means
  * unknown. */
 struct group_position {
-    uint64_t history; /* The history in which its newest data was written. */
+    uint64_t history; /* The history (see group_orders) in which the newest data was written. */
     uint64_t offset;  /* Bytes of that history, summed over the WALs of all shards. */
 };
 
@@ -81,9 +83,10 @@ struct group_report {
     /* The data is a complete copy as of some moment. It is false while the node loads, and from
      * the first change of a full sync or repair to the last, even across a restart. */
     bool intact;
-    bool persistent;  /* Its data survives a restart (appendonly yes). */
-    bool disk_failed; /* Its WAL cannot be written. */
-    /* A shard has not returned to its event loop for a while, so it neither sends writes nor reads acknowledgements. */
+    bool persistent;  /* The node's data survives a restart (appendonly yes). */
+    bool disk_failed; /* The node's WAL cannot be written. */
+    /* A shard has not returned to its event loop for a while, so it neither sends writes nor
+     * reads acknowledgements. */
     bool stalled;
     /* A shard or its disk has made no progress for so long that another member should serve. */
     bool hangs;

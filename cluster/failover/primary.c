@@ -10,9 +10,10 @@
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 
-#define NEAR_TENTHS 3u /* A replica that lags less than this is worth waiting for. */
-/* In the sync modes, where clients wait for it, a replica that lags this much leaves the in-sync
- * set. */
+/* A replica that lags less than this is close enough for commits to wait for it. */
+#define NEAR_TENTHS 3u
+/* A replica that lags this much leaves the in-sync set in the sync modes, where clients wait for
+ * it. */
 #define LAG_TENTHS_SYNC 10u
 #define LAG_TENTHS_ASYNC 100u /* The lag limit in async mode, where no client waits. */
 #define ATTEMPT_TENTHS 10u    /* A join or handover is abandoned after this long. */
@@ -199,8 +200,8 @@ static bool attempt_advance(struct group *g, struct attempt *a)
         if (group__obeyed(g)) a->stage = ATTEMPT_CATCH_UP;
         return false;
     }
-    /* This is taken one step after the report that confirmed the orders, because that step read
-     * its clock before the report. */
+    /* The time is taken one step after the report that confirmed the orders, because that step
+     * read its clock before the report. */
     if (a->obeyed_ms == 0) a->obeyed_ms = g->in.now_ms;
     return p->synced_ms > a->obeyed_ms || !guard(CATCH_UP);
 }
@@ -288,7 +289,7 @@ static void hand_over(struct group *g)
     }
 }
 
-/* ---- orders and lease */
+/* ---- Computing the data plane's orders (orders.h) and the primary's lease. */
 
 static struct group_replica order_for(const struct group *g, const struct peer *p)
 {

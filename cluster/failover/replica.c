@@ -9,7 +9,7 @@
 
 #include "shard/base/log.h"
 
-#define RANK_TENTHS 10u /* A candidate waits this long for each better one. */
+#define RANK_TENTHS 10u /* A candidate waits this long for each candidate that ranks better. */
 
 static const struct topo_group_member *self(const struct group *g)
 {
@@ -215,7 +215,8 @@ static void stand(struct group *g, enum topo_cause cause)
     g->state = "standing";
     if (!leases_have_ended(g, cause)) return;
     g->next.role = GROUP_FENCED;
-    /* Wait until the data plane is fenced; before that, a full sync could begin and empty it. */
+    /* Wait until the data plane has stopped replicating (GROUP_FENCED); before that, a full sync
+     * could begin and delete this member's data. */
     g->hurry = g->orders.role != GROUP_FENCED || !group__obeyed(g);
     if (g->hurry || !propose_promotion(g, cause)) return;
     t->bound = true;

@@ -1,5 +1,5 @@
 /* cluster/failover/wire.c: the table that maps failover.proto to struct group_beat, and the
- * functions that encode and decode a heartbeat. */
+ * functions that encode and decode a heartbeat. The control thread calls them. */
 #include "cluster/failover/failover_priv.h"
 
 #include "cluster/failover/failover.pb-c.h"

@@ -15,7 +15,8 @@
 #define SUSPECT_AFTER_MS 3000u
 #define PAUSE_MS 1000u    /* A longer gap between rounds means that this process was paused. */
 #define NEWS_GAP_MS 1000u /* The shortest time between two versions of this node's vitals. */
-/* This limits all nodes together to ten routine versions a second. */
+/* Routine versions of the vitals are spaced by this much per node, which limits all nodes
+ * together to ten a second. */
 #define ROUTINE_MS_PER_NODE 100u
 #define SWEEP_MS 60000u
 
@@ -25,7 +26,7 @@ struct source {
     uint64_t told;      /* The version of this node's vitals that the source was last sent. */
     uint64_t silent_ms; /* When the oldest unanswered pull was sent; 0 if there is none. */
     uint32_t among;     /* The size of the cluster when the source was picked. */
-    bool relayed;       /* It answers only through other nodes. */
+    bool relayed;       /* The source answers only through other nodes. */
 };
 
 struct gossip {
@@ -72,7 +73,7 @@ static void send_message(struct gossip *g, struct topo_id to, uint8_t type, cons
     buf_free(&body);
 }
 
-/* ---- this node's vitals */
+/* ---- Publishing this node's vitals. */
 
 static uint64_t distance(uint64_t a, uint64_t b)
 {
@@ -133,7 +134,7 @@ void gossip_offer(struct gossip *g, const struct topology *t, uint64_t now_ms,
         publish(g, now_ms, vitals);
 }
 
-/* ---- sources */
+/* ---- Choosing and asking the sources, the nodes that this one pulls from. */
 
 static struct source *find_source(struct gossip *g, struct topo_id node)
 {
@@ -241,7 +242,7 @@ void gossip_tick(struct gossip *g, const struct topology *t, uint64_t now_ms)
     g->swept_ms = now_ms;
 }
 
-/* ---- messages */
+/* ---- Handling received messages. */
 
 static void take_vitals(struct gossip *g, uint64_t now_ms, const struct gossip_exchange *m)
 {

@@ -14,7 +14,7 @@
 /* A node that is blocked for this share of the time counts as slow. */
 #define VITALS_SLOW_PERCENT 50u
 
-/* These numbers are part of the protocol. */
+/* The flags in a node's vitals. The numbers are part of the protocol. */
 enum vitals_flag {
     VITALS_SHARD_HANGS = 1,
     VITALS_DISK_HANGS = 2,
@@ -33,10 +33,10 @@ struct node_vitals {
     uint32_t flags;
     uint32_t cpu_percent; /* 100 means one CPU fully used. */
     uint32_t ops_per_s, blocked_percent, delay_ms;
-    uint32_t slots; /* How many slots its group owned when the figures below were taken. */
+    uint32_t slots; /* How many slots the node's group owned when the figures below were taken. */
     uint64_t keys, data_bytes, memory_bytes, memory_max_bytes, disk_free_bytes;
     uint64_t offset; /* The replication offset. */
-    /* These two are measured over the last five seconds. */
+    /* The 99th percentile of latency and the error rate, over the last five seconds. */
     uint32_t p99_us, errors_per_min;
     uint32_t waiting_ms; /* How long a shard has been blocked by now; 0 below a second. */
 };
@@ -57,7 +57,7 @@ void gossip_free(struct gossip *g); /* Accepts NULL. */
  * changes wait longer in a larger cluster. */
 void gossip_offer(struct gossip *g, const struct topology *t, uint64_t now_ms,
                   struct node_vitals vitals);
-/* Call about every 25 ms. */
+/* Drives the gossip rounds. Call it about every 25 ms. */
 void gossip_tick(struct gossip *g, const struct topology *t, uint64_t now_ms);
 /* Handles a message. Returns false if it is not a valid gossip message. */
 bool gossip_receive(struct gossip *g, uint64_t now_ms, struct topo_id from, uint8_t type,

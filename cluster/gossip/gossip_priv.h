@@ -6,7 +6,8 @@
 #include "cluster/gossip/gossip.h"
 #include "cluster/topology/topology_priv.h"
 
-/* These numbers are part of the protocol, and continue those of enum health_message_type. */
+/* The message types of gossip. The numbers are part of the protocol, and continue those of enum
+ * health_message_type. */
 enum gossip_message { GOSSIP_PULL = 3, GOSSIP_NEWS = 4, GOSSIP_PROBE = 5 };
 
 #define EXCHANGE_VITALS_MAX 200u /* With this limit a message fits in one frame. */

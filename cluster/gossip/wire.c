@@ -1,5 +1,5 @@
 /* cluster/gossip/wire.c: the tables that map the messages of gossip.proto to the structs of
- * gossip.h and gossip_priv.h. */
+ * gossip.h and gossip_priv.h. They are constant, so any thread may use them. */
 #include "cluster/gossip/gossip_priv.h"
 
 #include "cluster/gossip/gossip.pb-c.h"

@@ -16,7 +16,8 @@
 #define MARK BYTES_LIT("initial-layout")
 #define BEGUN "begun"
 #define OVER "over"
-/* Wait this long, because a replica that is being forgotten is briefly in no group. */
+/* A node without a group waits this long before it creates one, because a replica that is being
+ * forgotten is briefly in no group. */
 #define NO_GROUP_MS 1000u
 
 static bool mark(struct loop *l, const char *value)
@@ -36,8 +37,9 @@ static int by_number(const void *a, const void *b)
     return x->node->number < y->node->number ? -1 : 1;
 }
 
-/* Returns the overlap penalty that a node at `place` would have in seat i, against the rest of
- * that seat's group. Seat i is in group i % primaries. */
+/* Returns the penalty for shared zones and machines that a node at `place` would have in seat i,
+ * against the rest of that seat's group. A seat is a position in the initial layout; seat i is
+ * in group i % primaries. */
 static uint32_t overlap_at(const struct seat *seats, uint32_t count, uint32_t primaries, uint32_t i,
                            struct place place)
 {

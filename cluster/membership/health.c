@@ -39,7 +39,7 @@ static bool is_marked_down(const struct loop *l, const struct peer *p)
     return node != NULL && node->down;
 }
 
-/* ---- which nodes are watched */
+/* ---- Choosing the nodes to watch. */
 
 static bool is_witness(const struct loop *l, struct topo_id node)
 {
@@ -82,7 +82,7 @@ static void update_watched(struct loop *l)
     l->status_at_ms = l->now_ms;
 }
 
-/* ---- liveness */
+/* ---- Deciding which nodes are alive. */
 
 bool health__is_alive(const struct loop *l, const struct peer *p)
 {
@@ -123,7 +123,7 @@ static uint32_t count_reports(const struct loop *l, struct topo_id node, uint32_
     return reports;
 }
 
-/* ---- the leader and the voters */
+/* ---- Learning which nodes lead and vote. */
 
 bool health__votes(const struct loop *l, struct topo_id node)
 {
@@ -188,7 +188,7 @@ static void take_quorum(struct loop *l, const struct peer *from, const struct me
         q->voters[i] = s->voters[i];
 }
 
-/* ---- status messages */
+/* ---- Sending and receiving status messages. */
 
 void health__on_status(struct loop *l, struct peer *from, const union meta_message *m)
 {
@@ -312,7 +312,7 @@ static void send_statuses(struct loop *l)
     send_status_in_turn(l);
 }
 
-/* ---- the leader's verdict */
+/* ---- Marking nodes as down or up, on the leader. */
 
 static bool should_be_down(const struct loop *l, const struct topo_node *node)
 {
@@ -366,7 +366,7 @@ void health__tick(struct loop *l)
     if (is_large(l)) ask_for_statuses(l);
 }
 
-/* ---- vitals */
+/* ---- Access to the vitals that gossip spreads. */
 
 void membership_offer_vitals(struct loop *l, const struct node_vitals *vitals)
 {

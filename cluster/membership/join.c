@@ -16,7 +16,7 @@
 
 #define JOINING_MS 15000u
 
-/* ---- the joiner */
+/* ---- The side of the joining node. */
 
 void join__begin(struct loop *l, struct topo_id host)
 {
@@ -108,7 +108,7 @@ static void joiner_tick(struct loop *l)
         send_join(l);
 }
 
-/* ---- the host */
+/* ---- The side of the host, whose cluster is joined. */
 
 struct admission {
     struct admission *next;

@@ -54,7 +54,7 @@ void membership_reset(struct loop *l, struct membership_call *call, bool new_id)
         call->done(call, CTL_JOINING);
 }
 
-/* ---- steps */
+/* ---- The steps of removing a node. */
 
 static void fail(struct removal *r, const char *why)
 {

@@ -90,7 +90,7 @@ void meet__on_offer(struct loop *l, struct peer *from, const union meta_message 
         meet__refused(l, from->id, LOOP_WHY_STRAY_KEYS);
 }
 
-/* ---- meetings */
+/* ---- Meetings, which are the CLUSTER MEET requests in progress. */
 
 void membership_meet(struct loop *l, struct membership_call *call, const char *address)
 {

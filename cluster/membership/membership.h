@@ -26,8 +26,8 @@ bool membership_was_laid_out(const struct loop *l, uint32_t *replicas_out);
  * neither joins a cluster nor takes in another node. */
 void membership_data_loaded(struct loop *l);
 
-/* The caller embeds this in its own state. `done` is called exactly once, possibly before the
- * request returns, with a NULL `error` on success. */
+/* A pending membership request, which the caller embeds in its own state. `done` is called
+ * exactly once, possibly before the request returns, with a NULL `error` on success. */
 struct membership_call {
     void (*done)(struct membership_call *call, const char *error);
 };
@@ -64,8 +64,9 @@ struct sighting membership_sighting(const struct loop *l, struct topo_id node);
 struct cluster_peer membership_peer(const struct loop *l, struct topo_id node);
 /* True if this node has links to a majority of the voters, counting itself. */
 bool membership_reaches_majority(const struct loop *l);
-/* For a node that is about to stop. Returns false if the Raft majority still needs its vote. It
- * has then asked the leader to move the vote to another node, and the caller should ask again. */
+/* Returns true if the Raft majority can do without this node, which is about to stop. On false
+ * it has asked the leader to move this node's vote to another node, and the caller should ask
+ * again. */
 bool membership_can_spare_vote(struct loop *l);
 void membership_control(const struct loop *l, struct cluster_control *out);
 

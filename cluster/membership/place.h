@@ -9,9 +9,10 @@
 
 struct sighting {
     bool alive;
-    /* How long it has been silent; 0 if it is alive or this node does not watch it. */
+    /* How long the node has been silent; 0 if it is alive or this node does not watch it. */
     uint64_t silent_ms;
-    const struct node_vitals *vitals; /* NULL if none have arrived. */
+    /* The node's load and health figures; NULL if none have arrived. */
+    const struct node_vitals *vitals;
 };
 
 /* Checksums of the zone name and the machine name; 0 if unknown. */

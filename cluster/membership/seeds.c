@@ -85,7 +85,7 @@ void seeds__on_offer(struct loop *l, struct topo_id from, const struct meta_offe
     if (wants_to_join(l)) choose(l);
 }
 
-/* ---- rounds */
+/* ---- Rounds of asking the seeds for their offers. */
 
 void seeds__on_dialled(struct loop *l, const char *address, const struct bus_node *node,
                        const char *why)

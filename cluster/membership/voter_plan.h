@@ -12,9 +12,10 @@ struct voter_node {
     struct place place;
     enum voter_role role;
     bool alive;
-    /* It has been silent for the voter timeout, or its log has failed, so it should be replaced. */
+    /* The node has been silent for the voter timeout, or its Raft log has failed, so it should
+     * be replaced. */
     bool failed;
-    bool retiring; /* It has been forgotten, or should give up its vote. */
+    bool retiring; /* The node has been forgotten, or should give up its vote. */
     bool replica;
 };
 

@@ -5,7 +5,8 @@
 #include "cluster/membership/voter_plan.h"
 #include "shard/base/log.h"
 
-#define RETIRING_MS 2000u /* A request to retire expires after this long unless it is repeated. */
+/* A request to take away a node's vote expires after this long unless it is repeated. */
+#define RETIRING_MS 2000u
 #define LEADER_DISK_WAIT_MS 1500u
 
 static void mark_retiring(struct loop *l, struct topo_id node)

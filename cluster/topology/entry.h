@@ -17,7 +17,7 @@
 struct topo_id {
     uint8_t bytes[TOPO_ID_BYTES];
 };
-#define TOPO_HEX_BYTES (2 * TOPO_ID_BYTES + 1) /* with the NUL */
+#define TOPO_HEX_BYTES (2 * TOPO_ID_BYTES + 1) /* Includes the final NUL. */
 struct topo_hex {
     char text[TOPO_HEX_BYTES];
 };
@@ -61,11 +61,11 @@ struct topo_node_info {
     uint64_t incarnation;
     struct bytes ip, hostname, az;
     uint16_t port, tls_port, bus_port; /* 0 if the node has no such port. */
-    uint32_t level;                    /* The newest feature level that its program supports. */
-    uint32_t flags;                    /* TOPO_NODE_* bits. */
+    uint32_t level; /* The newest feature level that the node's program supports. */
+    uint32_t flags; /* TOPO_NODE_* bits. */
 };
 #define TOPO_NODE_NOFAILOVER 1u
-#define TOPO_NODE_READS_RENAME 2u /* Its program can read the WAL's rename record. */
+#define TOPO_NODE_READS_RENAME 2u /* The node's program can read the WAL's rename record. */
 #define TOPO_NODE_WITNESS 4u      /* The node only votes and is given no data. */
 
 enum topo_mode { TOPO_ASYNC = 1, TOPO_SYNC = 2, TOPO_SYNC_FSYNC = 3 };
@@ -136,7 +136,7 @@ static inline uint32_t topo_catalog_level(uint32_t kind)
 enum topology_entry_type { TOPOLOGY_ENTRIES(X) TOPO_TYPE_COUNT };
 #undef X
 
-/* ---- entry bodies, in the order of their type numbers */
+/* ---- The body of each entry type, in the order of the type numbers. */
 
 struct topo_cluster_init {
     struct topo_cluster_id cluster_id;
@@ -200,7 +200,8 @@ struct topo_isr_shrink {
     const struct topo_member *out;
     uint32_t out_count;
     struct topo_member by;
-    bool by_leader; /* The Raft leader asks for this, not the primary, whose lease has expired. */
+    /* The entry comes from the Raft leader instead of the primary, whose lease has expired. */
+    bool by_leader;
 };
 struct topo_isr_grow {
     struct topo_id group;
@@ -283,7 +284,7 @@ struct topo_reserve_ids {
     uint32_t kind, count;
 };
 
-/* ---- entries */
+/* ---- The fields that all entries share, and the encoding of an entry. */
 
 /* Identifies one proposal of one incarnation of a node. A retry carries the same values, so that
  * it is applied only once. If `node` is all zeros, the entry is not deduplicated this way. */

@@ -272,7 +272,7 @@ static bool all_in_isr(struct change *c, const struct topo_group *g, const struc
     return true;
 }
 
-/* ---- create, delete, mode, epoch */
+/* ---- Entries that create or delete a group, or change its mode or epoch. */
 
 enum rc topology__apply_GROUP_CREATE(struct change *c, const void *body)
 {
@@ -351,7 +351,7 @@ enum rc topology__apply_GROUP_EPOCH(struct change *c, const void *body)
     return RC_OK;
 }
 
-/* ---- replicas */
+/* ---- Entries that add and remove replicas. */
 
 /* Checks whether a member may leave its group permanently. The first refusal text is Redis's. */
 static bool may_leave(struct change *c, const struct topo_group *g, struct topo_id node)
@@ -424,7 +424,7 @@ enum rc topology__apply_REPLICA_REMOVE(struct change *c, const void *body)
     return RC_OK;
 }
 
-/* ---- the in-sync set */
+/* ---- Entries that change the in-sync set. */
 
 enum rc topology__apply_ISR_SHRINK(struct change *c, const void *body)
 {
@@ -486,7 +486,7 @@ enum rc topology__apply_ISR_GROW(struct change *c, const void *body)
     return RC_OK;
 }
 
-/* ---- promotion */
+/* ---- The entry that promotes a member to primary. */
 
 /* Validates a failover or planned promotion. The candidate must be in sync or eligible in its
  * current incarnation, and must have fenced itself. Returns NULL or the reason for refusing. */
@@ -587,7 +587,7 @@ enum rc topology__apply_PROMOTE(struct change *c, const void *body)
     return RC_OK;
 }
 
-/* ---- reading */
+/* ---- Reading groups. */
 
 uint32_t topology_groups(const struct topology *t)
 {

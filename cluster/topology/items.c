@@ -40,7 +40,7 @@ uint32_t topology__item_place(const struct topology *t, const struct topo_item *
     return topology__list_find(&t->items, key, compare_item, found_out);
 }
 
-/* ---- put, drop */
+/* ---- Entries that store or delete one item. */
 
 static const char *section_name(uint8_t section)
 {
@@ -210,7 +210,7 @@ enum rc topology__apply_CATALOG_DROP(struct change *c, const void *body)
     return drop(c, TOPO_CATALOG, body);
 }
 
-/* ---- several definitions at once */
+/* ---- The DEFINE entry, which changes several definitions at once. */
 
 /* Returns item i of a DEFINE. Index items_count gives the extra item that records the
  * generation. */
@@ -305,7 +305,7 @@ enum rc topology__apply_RESERVE(struct change *c, const void *body)
     return RC_OK;
 }
 
-/* ---- reading */
+/* ---- Reading items. */
 
 uint32_t topology_items(const struct topology *t)
 {

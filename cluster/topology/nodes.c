@@ -55,7 +55,7 @@ struct topo_node *topology__node(const struct topology *t, struct topo_id id)
     return found ? t->nodes.at[place] : NULL;
 }
 
-/* ---- validation */
+/* ---- Validating a node's information. */
 
 /* Addresses and labels appear in CLUSTER NODES, whose fields are separated by spaces and commas,
  * so they may contain neither. */
@@ -97,7 +97,7 @@ static bool refuse_new_node(struct change *c, const struct topo_node_info *info)
     return refused(topology__refuse(c, "the cluster has %u nodes already", TOPOLOGY_NODES_MAX));
 }
 
-/* ---- join, update, health */
+/* ---- Entries that add a node, update it, or mark it as down or up. */
 
 static void insert_node(struct topology *t, struct topo_node *n)
 {
@@ -180,7 +180,7 @@ enum rc topology__apply_NODE_HEALTH(struct change *c, const void *body)
     return RC_OK;
 }
 
-/* ---- forget */
+/* ---- The entry that removes ("forgets") a node. */
 
 /* Refuses the entry, and returns true, if the node's group cannot do without it. */
 static bool refuse_needed(struct change *c, const struct topo_group *g, struct topo_id node)
@@ -234,7 +234,7 @@ enum rc topology__apply_NODE_FORGET(struct change *c, const void *body)
     return RC_OK;
 }
 
-/* ---- absorb */
+/* ---- The ABSORB entry, which takes in a single-node cluster with its slots. */
 
 static bool refuse_absorb(struct change *c, const struct topo_absorb *b)
 {
@@ -334,7 +334,7 @@ bool topology_absorb_body(const struct topology *t, struct topo_range *ranges,
     return true;
 }
 
-/* ---- reading */
+/* ---- Reading nodes. */
 
 uint32_t topology_nodes(const struct topology *t)
 {

@@ -17,8 +17,8 @@ enum route {
     ROUTE_ASK,        /* The slot is marked as migrating, and the keys are no longer here. */
 };
 struct route_rules {
-    bool full_coverage;   /* cluster-require-full-coverage */
-    bool reads_when_down; /* cluster-allow-reads-when-down */
+    bool full_coverage;   /* The setting cluster-require-full-coverage. */
+    bool reads_when_down; /* The setting cluster-allow-reads-when-down. */
 };
 
 /* Routes a request whose keys hash to slots[0] to slots[count - 1]. `me` is this node's index in

@@ -43,7 +43,7 @@ static void reply_id(struct reply *r, struct topo_id id)
     reply_bulk_text(r, topo_id_hex(id).text);
 }
 
-/* ---- NODES, REPLICAS */
+/* ---- CLUSTER NODES and CLUSTER REPLICAS */
 
 static void add_flags(const struct cluster_view *v, uint16_t node, struct buf *b)
 {
@@ -153,7 +153,7 @@ void cluster_show_replicas(const struct cluster_view *v, struct bytes node, stru
     }
 }
 
-/* ---- SLOTS */
+/* ---- CLUSTER SLOTS */
 
 static struct bytes hostname_or_question(const struct topo_node_info *info)
 {
@@ -189,7 +189,8 @@ static void reply_place(const struct cluster_view *v, uint16_t node, struct repl
 
 static bool serves_reads(const struct cluster_view *v, uint16_t replica)
 {
-    /* A dead primary is a replica long before it is marked as down; clients must not try it. */
+    /* A failed primary is demoted to replica long before it is marked as down; clients must not
+     * try it. */
     const struct cluster_peer *peer = &v->peers[replica];
     return !v->map->nodes[replica].down && peer->connected && peer->offset != 0;
 }
@@ -214,7 +215,7 @@ void cluster_show_slots(const struct cluster_view *v, struct reply *r)
     }
 }
 
-/* ---- SHARDS */
+/* ---- CLUSTER SHARDS */
 
 struct bytes cluster_host_for(struct cluster_client client, const struct topo_node_info *info)
 {
@@ -296,7 +297,7 @@ void cluster_show_shards(const struct cluster_view *v, struct reply *r)
         if (m->nodes[n].group == SLOTMAP_NONE) reply_shard(v, NULL, &n, 1, r);
 }
 
-/* ---- INFO */
+/* ---- CLUSTER INFO */
 
 struct served {
     uint32_t ok, suspected, down, masters;
@@ -403,7 +404,7 @@ void cluster_show_info(const struct cluster_view *v, struct reply *r)
     buf_free(&b);
 }
 
-/* ---- MYID, MYSHARDID, LINKS, KEYSLOT */
+/* ---- CLUSTER MYID, MYSHARDID, LINKS and KEYSLOT */
 
 void cluster_show_myid(const struct cluster_view *v, struct reply *r)
 {
@@ -441,7 +442,7 @@ void cluster_show_keyslot(struct bytes key, struct reply *r)
     reply_i64(r, slot_of_key(key));
 }
 
-/* ---- arguments */
+/* ---- Parsing the arguments of CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT. */
 
 static bool parse_number(struct bytes text, int64_t *out, struct reply *r)
 {

@@ -25,9 +25,9 @@ struct cluster_peer {
      * came. */
     int64_t ping_ms, pong_ms;
     bool connected;
-    bool suspected;   /* This node suspects it; the cluster may not agree. */
-    uint32_t reports; /* How many other nodes suspect it. */
-    /* Its last reported replication offset; 0 for a replica that is still loading. */
+    bool suspected;   /* This node suspects that the peer has failed; the cluster may not agree. */
+    uint32_t reports; /* How many other nodes suspect the peer. */
+    /* The peer's last reported replication offset; 0 for a replica that is still loading. */
     uint64_t offset;
 };
 
@@ -64,7 +64,7 @@ struct cluster_view {
     const struct cluster_peer *peers; /* One for each node of the map, in the same order. */
     enum cluster_endpoint endpoint;
     bool tls;           /* The client is connected over TLS, so it is given TLS ports. */
-    bool full_coverage; /* cluster-require-full-coverage */
+    bool full_coverage; /* The setting cluster-require-full-coverage. */
     /* This node is a primary that may not serve at present (cluster/failover/failover.h). */
     bool refusing;
     const struct cluster_messages *messages;

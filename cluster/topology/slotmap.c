@@ -9,7 +9,7 @@
 static_assert(TOPOLOGY_NODES_MAX < SLOTMAP_NONE, "an index is 16 bits");
 static_assert(TOPOLOGY_GROUPS_MAX < SLOTMAP_NONE, "an index is 16 bits");
 
-/* ---- sizes */
+/* ---- Computing the size of a map. */
 
 struct sizes {
     size_t nodes, groups, members, ranges, marks, text, migration_bytes;
@@ -45,7 +45,7 @@ static void *take(uint8_t **at, size_t bytes)
     return p;
 }
 
-/* ---- filling */
+/* ---- Filling in a map. */
 
 struct filler {
     const struct topology *t;

@@ -53,7 +53,7 @@ struct slotmap {
     const struct topo_range *ranges;
     const uint16_t *rising; /* Indexes into `ranges` that list all ranges in slot order. */
     const struct topo_slot_marks *marks;
-    /* Open and recently finished migrations. Their `position` is left empty. */
+    /* Open and recently finished migrations. Their `position` field is left empty. */
     const struct topo_migration *migrations;
 };
 

@@ -5,7 +5,7 @@
 
 #include <inttypes.h>
 
-/* ---- owners */
+/* ---- The table of slot owners. */
 
 struct topo_group *topology__owner(const struct topology *t, uint16_t slot)
 {
@@ -38,7 +38,7 @@ const char *topology__ranges_fault(const struct topo_range *ranges, uint32_t cou
     return NULL;
 }
 
-/* ---- marks */
+/* ---- The list of MIGRATING and IMPORTING marks. */
 
 uint32_t topology__mark_place(const struct topology *t, uint16_t slot, bool *found_out)
 {
@@ -169,7 +169,7 @@ static bool refuse_migrating(struct change *c, const struct topo_range *ranges, 
     return false;
 }
 
-/* ---- assign */
+/* ---- The entry that assigns slots to a group. */
 
 /* Refuses the entry if the slot does not have the expected owner. The "busy" and "unassigned"
  * texts are Redis's, for CLUSTER ADDSLOTS and DELSLOTS. */
@@ -224,7 +224,7 @@ enum rc topology__apply_SLOT_ASSIGN(struct change *c, const void *body)
     return RC_OK;
 }
 
-/* ---- marks set by CLUSTER SETSLOT */
+/* ---- The entry for the marks that CLUSTER SETSLOT sets. */
 
 /* Checks the preconditions of a mark. The refusal texts are those of Redis's CLUSTER SETSLOT,
  * where it has one. */
@@ -291,7 +291,7 @@ enum rc topology__apply_SLOT_MARK(struct change *c, const void *body)
     return RC_OK;
 }
 
-/* ---- migrations */
+/* ---- The entries of managed migrations. */
 
 /* Returns the number of open migrations. *of_these_out gets the number that leave `source` or
  * the number that go to `target`, whichever is larger. */
@@ -496,7 +496,7 @@ enum rc topology__apply_MIG_ABORT(struct change *c, const void *body)
     return RC_OK;
 }
 
-/* ---- reading */
+/* ---- Reading slot owners, marks and migrations. */
 
 const struct topo_group *topology_owner(const struct topology *t, uint16_t slot)
 {

@@ -29,7 +29,7 @@ enum record_type {
     RECORD_COUNT,
 };
 
-/* ---- writing */
+/* ---- Writing a snapshot. */
 
 /* Links the slot ranges of each group into a list, so that a snapshot walks the slots once
  * instead of once per group. A range is identified by its first slot, and SLOT_COUNT ends a

@@ -6,7 +6,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-/* ---- ids */
+/* ---- Formatting and parsing ids. */
 
 struct topo_hex topo_id_hex(struct topo_id id)
 {
@@ -41,7 +41,7 @@ bool topo_id_parse(struct bytes text, struct topo_id *out)
     return true;
 }
 
-/* ---- lists */
+/* ---- Arrays of pointers (struct topology_list). */
 
 bool topology__list_room(struct topology_list *l)
 {
@@ -131,7 +131,7 @@ void topology_free(struct topology *t)
     mem_free(MEM_CLUSTER, t, sizeof *t);
 }
 
-/* ---- entry types */
+/* ---- The table of entry types, and their encoding. */
 
 #define X(number, name_, struct_, level_)                                                          \
     [number] = {.name = #name_,                                                                    \
@@ -193,7 +193,7 @@ out_free:
     return rc;
 }
 
-/* ---- refusals */
+/* ---- Refusing an entry. */
 
 static enum rc say(struct change *c, enum topology_verdict verdict, const char *fmt, va_list args)
 {
@@ -281,7 +281,7 @@ static void request_done(struct change *c)
     if (c->result->verdict == TOPOLOGY_APPLIED) n->req_ok |= bit;
 }
 
-/* ---- apply */
+/* ---- Applying an entry. */
 
 static bool changes_map(uint32_t type)
 {
@@ -392,7 +392,7 @@ enum rc topology__apply_FEATURE_LEVEL(struct change *c, const void *body)
     return RC_OK;
 }
 
-/* ---- reading */
+/* ---- Reading the state of the whole topology. */
 
 uint64_t topology_version(const struct topology *t)
 {

@@ -23,7 +23,7 @@ struct topology;
 MUST_CHECK enum rc topology_new(struct topology **out);
 void topology_free(struct topology *t); /* Accepts NULL. */
 
-/* ---- applying entries */
+/* ---- Applying the entries of the Raft log. */
 
 enum topology_verdict {
     TOPOLOGY_APPLIED,
@@ -56,7 +56,7 @@ struct topology_result {
 MUST_CHECK enum rc topology_apply(struct topology *t, uint64_t index, struct bytes entry,
                                   struct topology_result *result);
 
-/* ---- snapshot */
+/* ---- Saving, restoring and checking a whole topology. */
 
 /* Appends a snapshot. Equal states give identical bytes. On RC_NOMEM, *out is unchanged. */
 MUST_CHECK enum rc topology_snapshot(const struct topology *t, struct buf *out);
@@ -71,7 +71,7 @@ MUST_CHECK enum rc topology_hash(const struct topology *t, uint64_t *out);
  * violated. */
 MUST_CHECK bool topology_check(const struct topology *t, struct buf *why_out);
 
-/* ---- reading */
+/* ---- Reading the topology. */
 
 uint64_t topology_version(const struct topology *t); /* The Raft index of the last entry. */
 /* Returns the Raft index of the last entry that changed nodes, groups, slot owners or slot
@@ -89,7 +89,7 @@ struct topo_node {
      * counter req_highest - i was processed, and bit i of req_ok if it was not refused. */
     uint64_t req_incarnation, req_highest, req_seen, req_ok;
 };
-/* Nodes are numbered in ascending order of their ids. */
+/* Returns the number of nodes. They are indexed in ascending order of their ids. */
 uint32_t topology_nodes(const struct topology *t);
 const struct topo_node *topology_node_at(const struct topology *t, uint32_t i);
 const struct topo_node *topology_node_find(const struct topology *t, struct topo_id id);
@@ -115,9 +115,10 @@ struct topo_group {
     struct topo_group_member *members; /* Sorted by node id, and includes the primary. */
     uint32_t members_count, members_room;
     uint32_t slots_count;
-    uint16_t handle; /* Stands for the group in the slot table. It differs from node to node. */
+    /* The group's number in this process's slot table. Other nodes may use another number. */
+    uint16_t handle;
 };
-/* Groups are numbered in ascending order of their ids. */
+/* Returns the number of groups. They are indexed in ascending order of their ids. */
 uint32_t topology_groups(const struct topology *t);
 const struct topo_group *topology_group_at(const struct topology *t, uint32_t i);
 const struct topo_group *topology_group_find(const struct topology *t, struct topo_id id);
@@ -140,7 +141,8 @@ struct topo_slot_marks {
     /* The importing group, and the group that it imports from. */
     struct topo_id importing_to, importing_from;
 };
-uint32_t topology_marks(const struct topology *t); /* Marks are numbered in slot order. */
+/* Returns the number of marked slots. They are indexed in slot order. */
+uint32_t topology_marks(const struct topology *t);
 const struct topo_slot_marks *topology_mark_at(const struct topology *t, uint32_t i);
 
 struct topo_migration {
@@ -153,8 +155,8 @@ struct topo_migration {
     uint64_t planned, changed, planned_hlc, changed_hlc;
     struct bytes position, reason;
 };
-/* The open migrations and the last TOPOLOGY_MIGRATIONS_KEPT finished ones are numbered in
- * ascending order of their ids. */
+/* Returns the number of migrations: the open ones and the last TOPOLOGY_MIGRATIONS_KEPT finished
+ * ones. They are indexed in ascending order of their ids. */
 uint32_t topology_migrations(const struct topology *t);
 const struct topo_migration *topology_migration_at(const struct topology *t, uint32_t i);
 const struct topo_migration *topology_migration_find(const struct topology *t, struct topo_id id);
@@ -165,9 +167,9 @@ struct topo_item {
     uint8_t section;
     uint32_t kind; /* An enum topo_catalog in the TOPO_CATALOG section, otherwise 0. */
     struct bytes name, value;
-    uint64_t version, hlc; /* The Raft index and clock of the entry that wrote it. */
+    uint64_t version, hlc; /* The Raft index and clock of the entry that wrote the item. */
 };
-/* Items are numbered in ascending order of section, kind and name. */
+/* Returns the number of items. They are indexed in ascending order of section, kind and name. */
 uint32_t topology_items(const struct topology *t);
 const struct topo_item *topology_item_at(const struct topology *t, uint32_t i);
 const struct topo_item *topology_item_find(const struct topology *t, enum topo_section section,
@@ -181,7 +183,7 @@ uint64_t topology_generation(const struct topology *t);
 /* Returns the Raft index of the last entry that changed the section. */
 uint64_t topology_section_version(const struct topology *t, enum topo_section section);
 
-/* ---- joining another cluster */
+/* ---- Joining another cluster. */
 
 /* Fills in the body of the ABSORB entry with which another cluster takes in the only node of `t`
  * and its slots (CLUSTER MEET, redis-cli --cluster create). Users, libraries, settings and the

@@ -67,8 +67,8 @@ struct change {
  * unreadable if it is malformed. Both return RC_OK, because a rejection is a valid result. */
 enum rc topology__refuse(struct change *c, const char *fmt, ...) PRINTF_LIKE(2, 3);
 enum rc topology__unreadable(struct change *c, const char *fmt, ...) PRINTF_LIKE(2, 3);
-/* For the refuse_*() functions, which return true if they refused the entry. They write: return
- * refused(topology__refuse(...)). */
+/* Turns the result of topology__refuse() into `true`, for the refuse_*() functions, which return
+ * true if they refused the entry: return refused(topology__refuse(...)). */
 static inline bool refused(enum rc rc)
 {
     return rc == RC_OK;
@@ -89,7 +89,7 @@ const struct topology_handler *topology__handler(uint32_t type);
 TOPOLOGY_ENTRIES(X)
 #undef X
 
-/* ---- wire.c */
+/* ---- The tables that map protobuf messages to structs (wire.c). */
 
 /* Declares the wire table of each body and snapshot record, named after its struct. */
 #define X(body) extern const struct wire_type body##_wire;
@@ -152,7 +152,7 @@ struct snap_end {
     uint64_t records;
 };
 
-/* ---- nodes.c */
+/* ---- Nodes (nodes.c). */
 
 /* Allocates a copy of a node, including its strings. Returns NULL if out of memory. */
 struct topo_node *topology__node_new(const struct topo_node *like);
@@ -163,7 +163,7 @@ struct topo_node *topology__node(const struct topology *t, struct topo_id id);
 /* Validates a node's information. Returns NULL, or a static text that says what is wrong. */
 const char *topology__info_fault(const struct topo_node_info *info);
 
-/* ---- groups.c */
+/* ---- Groups and their members (groups.c). */
 
 struct topo_group *topology__group_new(const struct topo_group *like, uint32_t members_room);
 void topology__group_free(struct topo_group *g);
@@ -173,19 +173,20 @@ struct topo_group *topology__group_having(const struct topology *t, struct topo_
 struct topo_group_member *topology__member(const struct topo_group *g, struct topo_id node);
 /* Reserves space for one more group and its handle. */
 MUST_CHECK bool topology__group_room(struct topology *t);
-/* Call topology__group_room() first. */
+/* Inserts a group. Call topology__group_room() first. */
 void topology__group_insert(struct topology *t, struct topo_group *g);
-void topology__group_remove(struct topology *t, struct topo_group *g); /* Also frees the group. */
+/* Removes the group and frees it. */
+void topology__group_remove(struct topology *t, struct topo_group *g);
 /* Returns why the group cannot be removed (a migration or a slot mark refers to it), or NULL. */
 const char *topology__group_use(const struct topology *t, const struct topo_group *g);
 MUST_CHECK bool topology__member_room(struct topo_group *g);
-/* Call topology__member_room() first. */
+/* Inserts a member. Call topology__member_room() first. */
 void topology__member_insert(struct topo_group *g, struct topo_group_member m);
 void topology__member_remove(struct topo_group *g, struct topo_id node);
 /* Validates a group's mode and min_isr. Returns NULL, or a text that says what is wrong. */
 const char *topology__mode_fault(uint8_t mode, uint32_t min_isr);
 
-/* ---- slots.c */
+/* ---- Slot owners, slot marks and migrations (slots.c). */
 
 struct topo_group *topology__owner(const struct topology *t, uint16_t slot);
 /* Returns the first slot after `slot` that has a different owner, or SLOT_COUNT. Unowned slots
@@ -207,7 +208,7 @@ uint32_t topology__mark_place(const struct topology *t, uint16_t slot, bool *fou
 MUST_CHECK bool topology__mark_room(struct topology *t);
 void topology__mark_insert(struct topology *t, uint32_t place, struct topo_slot_marks m);
 
-/* ---- items.c */
+/* ---- Items, the named values that all nodes share (items.c). */
 
 struct topo_item *topology__item_new(const struct topo_item *like);
 void topology__item_free(struct topo_item *item);

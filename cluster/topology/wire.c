@@ -1,6 +1,6 @@
 /* cluster/topology/wire.c: the tables that map the messages of topology.proto to the structs of
- * entry.h, topology.h and topology_priv.h. A unit test checks each table against its protobuf
- * descriptor. */
+ * entry.h, topology.h and topology_priv.h. They are constant, so any thread may use them. A unit
+ * test checks each table against its protobuf descriptor. */
 #include "cluster/topology/topology_priv.h"
 
 #include "cluster/topology/topology.pb-c.h"

@@ -18,12 +18,13 @@ static inline bool agent_leads(struct loop *l)
            topology_level(agent_topology(l)) >= AGENT_LEVEL;
 }
 
-/* ---- vitals.c */
+/* ---- Observing the cluster (vitals.c). */
 /* Builds the planner's view of the cluster as this node sees it. If `shape` is not NULL, it
  * replaces the declared shape. */
 void agent_look(struct loop *l, const struct agent_shape *shape, struct agent_view *out);
 
-/* ---- shape.c. The functions that return a string return NULL on success, or the error. */
+/* ---- Changing the declared shape (shape.c). The functions that return a string return NULL on
+ * success, or the error. */
 /* The options of a shape as they were given. UINT32_MAX marks one that was omitted. */
 struct shape_change {
     uint32_t primaries, replicas, mode, min_in_sync, replace_after_s;
@@ -38,8 +39,8 @@ const char *agent_change_shape(const struct shape_change *change, struct loop *l
 /* Returns true if the setting cluster-shape is set and has not been applied or rejected yet. */
 bool agent_shape_is_pending(struct loop *l);
 
-/* ---- jobs.c. The first three functions propose a change of an agent item, and return like
- * ctl_propose(). */
+/* ---- The agent's items in the Raft log (jobs.c). The first three functions propose a change of
+ * an item, and return like ctl_propose(). */
 MUST_CHECK bool agent_put(struct loop *l, struct ctl_call *call, const char *name,
                           struct bytes value, const char **why_out);
 MUST_CHECK bool agent_put_shape(struct loop *l, struct ctl_call *call,
@@ -50,12 +51,12 @@ MUST_CHECK bool agent_drop(struct loop *l, struct ctl_call *call, struct bytes n
 bool agent_job_is_for(const struct topology *t, const struct agent_job *job,
                       const struct agent_step *step);
 
-/* ---- events.c. Appends the stored events, oldest first. Each line has the Unix time in
- * milliseconds, a tab and a sentence. */
+/* ---- Cluster events (events.c). agent_events() appends the stored events, oldest first. Each
+ * line has the Unix time in milliseconds, a tab and a sentence. */
 void agent_events(struct loop *l, struct buf *out);
 
-/* ---- reports.c. Each function appends a tab-separated table whose first line has the column
- * names. The name of an integer column begins with '#'. */
+/* ---- Reports (reports.c). Each function appends a tab-separated table whose first line has the
+ * column names. The name of an integer column begins with '#'. */
 void agent_report_shape(struct loop *l, struct buf *out);
 void agent_report_plan(struct loop *l, const struct agent_shape *shape, struct buf *out);
 void agent_report_jobs(struct loop *l, struct buf *out);

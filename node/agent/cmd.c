@@ -12,7 +12,7 @@ struct agent_command {
     struct cluster_answer answer;
     struct everywhere *ask;
     struct ctl_call call;
-    /* Exactly one of `report` and `change` is set. `change` must see to it that finish() is
+    /* Exactly one of `report` and `change` is set. `change` must make sure that finish() is
      * called. */
     void (*report)(struct loop *l, struct buf *out);
     void (*change)(struct agent_command *a, struct loop *l);
@@ -23,7 +23,7 @@ struct agent_command {
     struct buf error, table;
 };
 
-/* ---- on the control thread */
+/* ---- Running a command on the control thread. */
 
 static void finish(struct agent_command *a, const char *error)
 {
@@ -136,7 +136,7 @@ static void arrives(struct loop_post *post, struct loop *l)
     }
 }
 
-/* ---- to the control thread and back */
+/* ---- Carrying a command to the control thread, and its answer back. */
 
 static void answered(struct cluster_answer *answer, struct worker *w)
 {
@@ -220,7 +220,7 @@ static void send_to_ctl(struct call *c, struct agent_command command)
     worker_ask(c, 0, begin, reply, a);
 }
 
-/* ---- arguments */
+/* ---- Parsing the arguments, on the connection's worker. */
 
 /* Parses CLUSTER AGENT. Returns NULL or the error. */
 static const char *parse_agent(const struct call *c, struct agent_command *a)

@@ -44,7 +44,8 @@ static uint64_t compared_ms, stored_ms, batch_version;
 static struct ctl_call store_call;
 static bool storing;
 
-/* Keeps an event for CLUSTER EVENTS. `format` names fields for the server log, as "%s{node}", which the text leaves out. */
+/* Keeps an event for CLUSTER EVENTS. `format` may name fields for the server log, as in
+ * "%s{node}"; the kept text leaves those names out. */
 PRINTF_LIKE(1, 2) static void keep(const char *format, ...)
 {
     char text[700], *to = text;
@@ -68,7 +69,7 @@ PRINTF_LIKE(1, 2) static void keep(const char *format, ...)
 #define NOTE(grave, ...)                                                                           \
     (log_write((grave) ? LOG_WARNING : LOG_NOTICE, "cluster", __VA_ARGS__), keep(__VA_ARGS__))
 
-/* ---- comparing */
+/* ---- Comparing the cluster with what this node saw last. */
 
 static struct seen look(struct loop *l)
 {
@@ -193,7 +194,7 @@ static void compare(struct loop *l)
     last = now;
 }
 
-/* ---- storing */
+/* ---- Storing events in the Raft log. */
 
 static struct agent_name batch_name(uint32_t index)
 {

@@ -13,7 +13,8 @@
 #define IDLE_MS_PER_NODE 2u
 #define RETRY_MS 2000u /* The delay before a retry grows by this much with each failure. */
 #define RETRY_MS_MAX 60000u
-#define NODE_JOB_MS 8000u /* By this time a node has done its job or given up. */
+/* The time within which a node has done the job that names it, or has given up. */
+#define NODE_JOB_MS 8000u
 
 static struct {
     struct ctl_call call;
@@ -28,7 +29,7 @@ static struct {
     uint64_t swept_version;
 } agent;
 
-/* ---- items */
+/* ---- Proposing changes of the agent's items in the Raft log. */
 
 bool agent_put(struct loop *l, struct ctl_call *call, const char *name, struct bytes value,
                const char **why_out)
@@ -77,7 +78,7 @@ static void proposed(struct ctl_call *call, const struct ctl_result *result)
         note_error(result->text);
 }
 
-/* ---- on the leader */
+/* ---- Planning and carrying out jobs, on the Raft leader. */
 
 static void forgotten(struct membership_call *call, const char *error)
 {
@@ -239,7 +240,7 @@ static void tick(struct loop *l)
     agent_view_free(&view);
 }
 
-/* ---- jobs for this node */
+/* ---- Carrying out the jobs that name this node. */
 
 static void left(struct membership_call *call, const char *error)
 {

@@ -7,7 +7,8 @@
 #include "node/agent/agent.h"
 
 #define STEPS_SHOWN 200u
-/* Limits steps times nodes, because heartbeats wait while a plan is computed. */
+/* Limits the number of planned steps times the number of nodes, because heartbeats wait while a
+ * plan is computed. */
 #define STEPS_WORK_MAX 20000u
 
 /* Appends a cell with its control characters replaced. The text comes from another node and

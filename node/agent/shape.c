@@ -57,7 +57,7 @@ const char *agent_change_shape(const struct shape_change *change, struct loop *l
                                : agent_shape_conflict(agent_topology(l), out);
 }
 
-/* ---- the setting */
+/* ---- Applying the setting cluster-shape. */
 
 static char setting[160];
 static struct shape_change configured;

@@ -6,8 +6,9 @@
 #include "node/worker.h"
 #include "shard/journal/ship.h"
 
-/* ---- timeline.c, on any worker. */
-/* Notes changes of the slot map. Each event-loop iteration begins with it in cluster mode. */
+/* ---- The record of which slots this node owned when (timeline.c). Any worker may call these. */
+/* Notes changes of the slot map. In cluster mode, it is called at the start of each event-loop
+ * iteration. */
 void timeline_follow(struct worker *w);
 /* Replies with one line for each change of this node's slots after since_us, plus the one in
  * effect at that time. */
@@ -16,7 +17,7 @@ void timeline_reply(struct reply *r, int64_t since_us);
  * INT64_MAX means that it does not even reflect the present. */
 int64_t timeline_whole_since_us(void);
 
-/* ---- read.c, on any worker. */
+/* ---- Reading the WAL for a backup (read.c). Any worker may call these. */
 void backup_read(struct call *c, const struct log_range *range, int64_t until_us);
 /* Returns the WAL directory, or NULL if there is none. It stays open until backup_leave_log(),
  * which any thread may call. */
@@ -25,11 +26,11 @@ void backup_leave_log(void);
 #define ERR_BACKUP_NO_LOG                                                                          \
     "ERR the node keeps no log (appendonly no), or is still writing its first checkpoint"
 
-/* ---- apply.c, on the shards. */
+/* ---- The commands that restore data (apply.c). They run on the shards. */
 cmd_run backup_run_apply, backup_run_horizon;
 
-/* ---- recovery.c, on the main thread. Returns -1 if the node may start, otherwise its exit
- * status. */
+/* ---- Point-in-time recovery at startup (recovery.c), on the main thread. recovery_run()
+ * returns -1 if the node may start, otherwise its exit status. */
 int recovery_run(struct io *io);
 
 #endif

@@ -8,7 +8,7 @@
 #include "shard/rt/inbox.h"
 
 #define REPLY_BYTES (256u << 10) /* A reply ends with the frame that reaches this size. */
-#define AT_ONCE_MAX 16u          /* Most reading threads per worker. */
+#define AT_ONCE_MAX 16u          /* The maximum number of reading threads per worker. */
 
 struct job {
     struct inbox_link done;
@@ -60,7 +60,7 @@ static void release_log(void)
     (void)pthread_mutex_unlock(&users.lock);
 }
 
-/* ---- a request */
+/* ---- Serving one BACKUP.READ request. */
 
 static void *read_frames(void *job)
 {
@@ -129,7 +129,7 @@ void backup_read(struct call *c, const struct log_range *range, int64_t until_us
     worker_ask(c, call_conn(c)->worker->index, begin, finish, j);
 }
 
-/* ---- the worker's hooks */
+/* ---- The hooks that each worker calls. */
 
 static bool has_done(const struct worker *w)
 {
@@ -141,7 +141,8 @@ static bool init(void)
 {
     notes_load(node.dir);
     if (!config.cluster_enabled && note_get(NOTE_COPIED) == INT64_MAX)
-        /* A restart interrupted the copy, and outside a cluster it will never finish. */
+        /* A restart interrupted the copy of another node's data, and outside a cluster that copy
+         * will never finish. */
         note_set(NOTE_COPIED, node.start_wall_us);
     return true;
 }

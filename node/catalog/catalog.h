@@ -9,16 +9,16 @@
 /* Returns true if the request changes a definition and the cluster keeps its definitions in the
  * Raft log. */
 bool catalog_takes(const struct conn *c, const struct request *rq);
-/* Replaces the command spec of such a request with one that sends it to the catalog. The request
- * then needs no slot and no primary. */
+/* Replaces the command spec of a request that catalog_takes() accepts with one that sends it to
+ * the catalog. The request then needs no slot and no primary. */
 void catalog_take(struct request *rq);
 
 /* Says which commands MULTI may queue after a definition. The definition takes effect only after
  * the transaction has run, so commands that would depend on it are refused. */
 enum catalog_followers { FOLLOWERS_ANY, FOLLOWERS_WRITES, FOLLOWERS_DEFINITIONS };
 enum catalog_followers catalog_followers_of(const struct request *rq);
-/* Checks a request, not itself a definition, that is to be queued after one. Returns NULL or the
- * error. */
+/* Checks a request that MULTI is to queue after a definition, and that is not itself a
+ * definition. Returns NULL or the error. */
 const char *catalog_refuses_follower(enum catalog_followers allowed, const struct request *rq);
 
 /* The ADMIT_UNKNOWN hook. If rq is an "@APPLY command ..." from the catalog's own connection, it

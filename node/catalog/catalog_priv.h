@@ -12,7 +12,7 @@
 
 #define CATALOG_LEVEL 2u /* From this feature level on, definitions are kept in the Raft log. */
 
-/* ---- part.c */
+/* ---- The catalog's hooks in the workers (part.c). */
 
 /* The definitions according to the Raft log, or NULL outside cluster mode. */
 extern struct defs *catalog__wanted;
@@ -24,12 +24,12 @@ uint64_t catalog__now_ms(void);
  * changed. The other workers must be paused. */
 void catalog__begin_review(void);
 
-/* ---- requests.c */
+/* ---- Deciding which requests go to the catalog (requests.c). */
 
 void requests__init(void); /* Called on the main thread at startup. */
 
-/* ---- plan.c. A planner reads a request and the current definitions (`base`), and produces a
- * list of changes (`edit`) and a reply. */
+/* ---- Planning a change (plan.c). A planner reads a request and the current definitions
+ * (`base`), and produces a list of changes (`edit`) and a reply. */
 
 struct plan {
     const struct bytes *argv;
@@ -57,7 +57,8 @@ void plan__note_committed(uint64_t generation, struct bytes excused);
 void def_say_command(const struct def *d, void (*word)(void *ctx, struct bytes text), void *ctx);
 const char *def_kind_name(enum def_kind kind);
 
-/* ---- the planners: users.c, settings.c, functions.c, indexes.c, tenants.c, secret.c */
+/* ---- The planners of the commands (users.c, settings.c, functions.c, indexes.c, tenants.c,
+ * secret.c). */
 
 planner users__set, users__delete, users__load, users__loaded;
 planner settings__set, settings__set_rest, settings__unset, settings__list;
@@ -67,7 +68,7 @@ planner indexes__create, indexes__alter, indexes__drop, indexes__alias_add, inde
 planner tenants__create, tenants__quota, tenants__drop, tenants__retain;
 planner secret__rotate, secret__draw;
 void users__edit(struct plan *p, struct bytes name, const struct bytes *rules, uint32_t count);
-/* Also removes its aliases and synonyms. */
+/* Plans the removal of an index, with its aliases and synonyms. */
 void indexes__remove(struct plan *p, const struct def *index);
 struct bytes synonym_member(struct bytes group, struct bytes word, struct arena *arena);
 struct engine_unit;
@@ -81,7 +82,7 @@ const struct bytes *functions__clash(const struct defs *list, const struct def *
 bool settings__are_shared(const struct request *rq);
 bool settings__check(struct call *c); /* On false it has replied with an error. */
 
-/* ---- change.c: the queue of changes */
+/* ---- The queue of definition changes (change.c). */
 
 struct change_kind {
     planner *plan;
@@ -90,18 +91,18 @@ struct change_kind {
     bool is_data;
     bool only_reads;
 };
-/* Called on the connection's worker. */
+/* Sends a client's change to the queue on worker 0. Called on the connection's worker. */
 void change__send(struct call *c, const struct change_kind *kind);
-/* Queues a change of the node's own, ahead of those of clients. There is one at a time; returns
- * false if another is pending. */
+/* Queues a change that the node makes on its own initiative, ahead of those of clients. There is
+ * one at a time; returns false if another is pending. */
 bool change__begin_own(const struct change_kind *kind, void (*done)(bool ok));
 void change__go_on(void);
 /* Returns true if the connection waits for a change. Called on its worker. */
 bool change__is_awaited(const struct conn *c);
 
-/* ---- log.c, the catalog's side on the control thread */
+/* ---- The catalog's side on the control thread (log.c). */
 
-/* Returns a reference to the newest list, or NULL. Any thread may call it. */
+/* Returns a reference to the newest list of definitions, or NULL. Any thread may call it. */
 struct defs *log__newest(void);
 struct proposal {
     struct topo_cluster_id cluster;
@@ -125,7 +126,7 @@ struct progress {
 void log__tell_progress(const struct progress *progress);
 void log__set_keys(const struct bus_keys *keys);
 
-/* ---- users.c, settings.c, data.c: applying the definitions of the Raft log on this node */
+/* ---- Applying the definitions of the Raft log on this node (users.c, settings.c, data.c). */
 
 void users__list(struct defs *out);
 void users__start(void); /* Called before any client is served. */
@@ -157,7 +158,7 @@ struct commands {
 };
 void commands__between(const struct defs *have, const struct defs *want, struct commands *out);
 
-/* ---- rotation.c: changing the default user's password with a rolling restart */
+/* ---- Changing the default user's password with a rolling restart (rotation.c). */
 
 #define DEFAULT_USER BYTES_LIT("default")
 /* Advances *rules past its next password hash, which goes to *hash_out. Returns false if there
@@ -172,14 +173,14 @@ void users__put_edited(struct plan *p, const struct def *user, const struct byte
                        uint32_t count);
 bool users__was_password(const struct plan *p, struct bytes name, struct bytes hash);
 
-/* ---- merge.c: definitions that this node has and the Raft log lacks */
+/* ---- Merging definitions that this node has and the Raft log lacks (merge.c). */
 
 /* `first` means that the node has never merged its definitions with this cluster's. */
 void merge__kind(struct plan *p, const struct defs *own, enum def_kind kind, bool first);
 void merge__data(struct plan *p, const struct defs *own, bool first);
 void merge__log_aside(const struct defs *before, const struct defs *now);
 
-/* ---- memory.c: what this node remembers between starts */
+/* ---- The state that this node remembers between starts (memory.c). */
 
 enum merged { MERGED_USERS = 1, MERGED_DATA = 2 };
 void memory__init(void); /* Called on the main thread at startup. */
@@ -198,7 +199,7 @@ bool memory__overrides(const struct def *setting);
 void memory__follow_saves(void);
 void memory__close(void);
 
-/* ---- secret.c */
+/* ---- The keys with which nodes authenticate on the bus (secret.c). */
 
 void secret__keys(const struct defs *list, bool with_passwords, struct bus_keys *out);
 void secret__go_on(void);

@@ -18,9 +18,11 @@
 struct pending {
     struct pending *next;
     const struct change_kind *kind;
-    struct everywhere *ask; /* The client's request; NULL for a change of the node's own. */
-    void (*done)(bool ok);  /* The callback for a change of the node's own. */
-    struct def *request;    /* A copy of the command's arguments. */
+    /* The client's request; NULL for a change that the node makes on its own initiative. */
+    struct everywhere *ask;
+    /* The callback for a change that the node makes on its own initiative. */
+    void (*done)(bool ok);
+    struct def *request; /* A copy of the command's arguments. */
     uint8_t proto;
     uint64_t until_ms, planned_at;
     struct buf reply, excused;
@@ -81,7 +83,7 @@ static void finish(struct pending *c)
     pending_free(c);
 }
 
-/* ---- planning */
+/* ---- Planning a change against the current definitions. */
 
 static void run_planner(struct pending *c, planner *run)
 {
@@ -142,7 +144,7 @@ static bool was_overtaken(const struct pending *c)
     return false;
 }
 
-/* ---- proposing */
+/* ---- Proposing a planned change to the Raft log. */
 
 static void propose(struct pending *c)
 {
@@ -294,7 +296,7 @@ static void reads(struct worker *w, struct everywhere *ask, void *arg)
     worker_answer(w, ask);
 }
 
-/* ---- on the connection's worker */
+/* ---- Taking a client's change, on the connection's worker. */
 
 /* Counts a connection's pending changes. The count is stored in the catalog's pointer slot of
  * the connection. */

@@ -3,7 +3,8 @@
 #include "node/catalog/catalog_priv.h"
 #include "shard/base/sha256.h"
 
-/* ---- LOCAL: the fingerprints that `moonctl cluster upgrade finish` compares between nodes */
+/* ---- CLUSTER DEFINITIONS LOCAL: the fingerprints that `moonctl cluster upgrade finish`
+ * compares between nodes. */
 
 /* Writes the kind, name and digest of a definition. An index is sent in full instead, so that
  * the reader can recognise one that FT.ALTER has extended. */
@@ -36,7 +37,7 @@ static void list_local(struct plan *p)
     defs_release(own);
 }
 
-/* ---- ASIDE */
+/* ---- CLUSTER DEFINITIONS ASIDE: the definitions that lost a merge conflict. */
 
 struct spelling {
     struct reply *reply;
@@ -95,7 +96,7 @@ static void discard_aside(struct plan *p)
     reply_i64(p->reply, all.end - all.at);
 }
 
-/* ---- the commands */
+/* ---- The command handlers. */
 
 static void send_change(struct call *c, const struct change_kind *kind)
 {

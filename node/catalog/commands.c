@@ -55,12 +55,12 @@ static void change_words(struct writer *w, const char *command, const struct def
     if (w->count > 0) end_command(w);
 }
 
-/* ---- dropping. In these functions `want` is NULL or differs from `have`. */
+/* ---- Commands that drop definitions. In these functions `want` is NULL or differs from `have`. */
 
 static void rebuild_index(struct writer *w, struct bytes name)
 {
     COMMAND(w, "FT.DROPINDEX", name);
-    w->out->incomplete = true; /* Its aliases and synonyms are dropped with it. */
+    w->out->incomplete = true; /* The index's aliases and synonyms are dropped with it. */
 }
 
 /* Rebuilds the index if it has a synonym that the catalog lacks, since no command removes a
@@ -92,7 +92,8 @@ static void drop(struct writer *w, const struct def *have, const struct def *wan
         COMMAND(w, "WS", BYTES_LIT("DROP"), scope_id(name, id));
 }
 
-/* ---- creating. In these functions `have` is NULL or differs from `want`. */
+/* ---- Commands that create definitions. In these functions `have` is NULL or differs from
+ * `want`. */
 
 static void add_synonyms(struct writer *w, const struct def *have, const struct def *want)
 {

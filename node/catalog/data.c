@@ -67,7 +67,7 @@ static void forget(void)
     data.have = NULL;
 }
 
-/* ---- a round of commands */
+/* ---- Running one batch ("round") of commands on the node's connection to itself. */
 
 static void on_link(void *unused)
 {
@@ -88,7 +88,7 @@ static struct flow_link *connect_to_self(struct worker *w)
     c->session.user = ACL_NODE;
     c->session.authenticated = true;
     c->flags |= CONN_LOCAL;
-    /* A reply then means that the replicas have the change too. */
+    /* With this durability, a reply means that the replicas have the change too. */
     flow__client(c)->durability = TOPO_SYNC;
     struct flow_link *link = flow_link_open(&w->shard.reactor, &(struct bus_bulk){.fd = ends[1]});
     if (link != NULL) link->notify = on_link;

@@ -12,7 +12,7 @@
 /* A key has this many hex digits of the name's hash, so that any name fits. */
 #define DIGEST_DIGITS 32u
 
-/* ---- keys */
+/* ---- Building the key of a definition. */
 
 struct def_key def_key(enum def_kind kind, struct bytes name)
 {
@@ -32,7 +32,7 @@ struct def_key def_key_under(enum def_kind kind, const struct def_key *key, cons
     return under;
 }
 
-/* ---- one definition */
+/* ---- Creating, decoding and comparing single definitions. */
 
 static size_t def_bytes(uint32_t count, size_t value_bytes)
 {
@@ -113,7 +113,7 @@ bool def_extends(const struct def *d, const struct def *start)
            memcmp(d->value.data, start->value.data, start->value.len) == 0;
 }
 
-/* ---- lists */
+/* ---- Sorted lists of definitions. */
 
 struct defs *defs_new(void)
 {
@@ -181,8 +181,8 @@ void defs_seal(struct defs *list)
     list->count = kept;
 }
 
-/* Returns the first index whose key, truncated to the length of `prefix`, is not below it, or
- * with `beyond` is above it. */
+/* Returns the first index whose key, truncated to the length of `prefix`, is at least `prefix`.
+ * With `beyond`, it must be greater than `prefix`. */
 static uint32_t place_of(const struct defs *list, struct bytes prefix, bool beyond)
 {
     uint32_t low = 0, high = list->count;
@@ -229,7 +229,7 @@ bool defs_next_difference(struct def_range *a, struct def_range *b, const struct
     return false;
 }
 
-/* ---- sets of words */
+/* ---- Sets of words, such as dictionaries, which are stored in buckets. */
 
 struct member {
     uint32_t bucket;

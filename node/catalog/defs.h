@@ -52,8 +52,10 @@ struct def_key def_key_under(enum def_kind kind, const struct def_key *key, cons
 
 struct def {
     _Atomic uint32_t references;
-    uint32_t order; /* Its position in a list that is being sealed, which keeps the sort stable. */
-    uint64_t version; /* The generation that wrote it; 0 if it is not from the Raft log. */
+    /* The definition's position in a list that defs_seal() is sorting, to keep the sort stable. */
+    uint32_t order;
+    /* The generation (Raft index) that wrote the definition; 0 if it is not from the Raft log. */
+    uint64_t version;
     struct def_key key;
     struct bytes value;
     /* The number of words. In a list of changes, 0 means that the key is removed. */

@@ -13,7 +13,7 @@ static const struct def *look(const struct plan *p, struct bytes name)
     return plan__find(p, DEF_INDEX, alias != NULL ? def_word(alias, 1) : name);
 }
 
-/* ---- indexes */
+/* ---- The planners for indexes. */
 
 static void define(struct plan *p, const struct bytes *words, uint32_t count, bool is_new)
 {
@@ -85,7 +85,7 @@ void indexes__drop(struct plan *p)
     }
 }
 
-/* ---- aliases */
+/* ---- The planners for aliases. */
 
 static void set_alias(struct plan *p, bool may_exist)
 {
@@ -121,7 +121,7 @@ void indexes__alias_delete(struct plan *p)
     reply_ok(p->reply);
 }
 
-/* ---- synonyms and dictionaries */
+/* ---- The planners for synonyms and dictionaries. */
 
 void indexes__synonyms(struct plan *p)
 {

@@ -1,6 +1,6 @@
 /* node/catalog/listing.c: lists this node's indexes, libraries, workspaces and so on as
- * definitions, on worker 0. Every shard has all of them, so it asks its own engines to restate
- * them as they do for a checkpoint. */
+ * definitions, on worker 0. Every shard has all of them, so worker 0 has the engines of its own
+ * shard write them out as records, as they do for a checkpoint. */
 #include "engines/engines.h"
 #include "engines/search/units.h"
 #include "engines/temporal/temporal.h"
@@ -62,7 +62,8 @@ static void add_search_unit(struct listing *l, uint32_t kind, const struct bytes
 static void add_unit(void *listing, uint8_t engine, const struct engine_unit *u)
 {
     struct listing *l = listing;
-    if (u->db != 0) return; /* It dates from before cluster mode and cannot be reached now. */
+    /* A definition outside database 0 dates from before cluster mode and cannot be reached now. */
+    if (u->db != 0) return;
     if (engine == ENGINE_ID(search) && u->argc >= 2)
         add_search_unit(l, u->kind, u->args + 1, u->argc - 1);
     if (engine == ENGINE_ID(workspace) && u->kind == WORKSPACE_UNIT_DEFINE)

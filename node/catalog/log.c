@@ -10,13 +10,13 @@
 
 #define ASK_AGAIN_MS 250u
 #define CONFIRM_MS 3000u /* The reply stops waiting for a silent node after this long. */
-/* The same limit for a change that deletes keys, which takes longer. */
+/* Replaces CONFIRM_MS for a change that deletes keys, which takes longer. */
 #define CONFIRM_DELETE_MS 60000u
 
-/* ---- the definitions */
+/* ---- Copying the definitions out of the topology. */
 
 static pthread_mutex_t newest_lock = PTHREAD_MUTEX_INITIALIZER;
-static struct defs *newest; /* Only the control thread writes it. */
+static struct defs *newest; /* The newest list of definitions. Only the control thread writes it. */
 
 struct defs *log__newest(void)
 {

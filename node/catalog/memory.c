@@ -238,7 +238,7 @@ void memory__follow_saves(void)
     defs_release(files);
 }
 
-/* ---- the merge state */
+/* ---- Remembering which kinds of definition this node has merged with the cluster's. */
 
 bool memory__has_merged(enum merged what)
 {

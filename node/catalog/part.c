@@ -44,7 +44,7 @@ void catalog__wake_in(uint32_t ms)
     reactor_arm(r, &alarm_timer, ms);
 }
 
-/* ---- on every worker */
+/* ---- Rechecking connections (a "review"), on every worker. */
 
 void catalog__begin_review(void)
 {
@@ -74,7 +74,7 @@ static void review(struct worker *w)
     catalog__wake();
 }
 
-/* ---- on worker 0 */
+/* ---- Applying new definitions and running changes, on worker 0. */
 
 static void take_newest(void)
 {

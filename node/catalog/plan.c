@@ -72,7 +72,7 @@ void plan__prune_tombstones(struct plan *p)
 /* ---- commands that tools send to every node */
 
 /* A ring of the generations that this node has committed, and of checksums of the definitions
- * that it has excused. */
+ * for which plan__excuses() has already returned true. */
 static uint64_t answered[ANSWERED_KEPT];
 static uint32_t answered_count;
 

@@ -46,7 +46,7 @@ static const struct rule *rule_for(const struct cmd_spec *spec)
     return rule_of[spec->id] != 0 ? &rules[rule_of[spec->id] - 1] : NULL;
 }
 
-/* ---- a client's request */
+/* ---- Sending a client's request to the catalog. */
 
 static void run_sent(struct call *c)
 {
@@ -76,7 +76,7 @@ void catalog_take(struct request *rq)
     rq->spec = &sent[rule_of[rq->spec->id] - 1];
 }
 
-/* ---- MULTI */
+/* ---- Checking the commands that MULTI queues after a definition. */
 
 enum catalog_followers catalog_followers_of(const struct request *rq)
 {
@@ -101,7 +101,7 @@ const char *catalog_refuses_follower(enum catalog_followers allowed, const struc
            "command would not see it. Send the definition before MULTI";
 }
 
-/* ---- the catalog's own connection */
+/* ---- Commands that arrive on the catalog's own connection. */
 
 bool catalog_own_command(struct conn *c, struct request *rq)
 {

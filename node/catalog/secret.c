@@ -36,7 +36,7 @@ void secret__rotate(struct plan *p)
     reply_ok(p->reply);
 }
 
-/* ---- keys */
+/* ---- Deriving the keys of the bus. */
 
 static void add_key(struct bus_keys *keys, struct bus_secret key)
 {

@@ -22,7 +22,7 @@ static bool goes_to_log(const struct plan *p, const struct directive *d)
     return !is_password(d) && (d->shared || ends_with(p->argv, p->argc, "cluster"));
 }
 
-/* ---- on the connection's worker */
+/* ---- Checking a CONFIG SET, on the connection's worker. */
 
 bool settings__are_shared(const struct request *rq)
 {
@@ -66,7 +66,7 @@ bool settings__check(struct call *c)
     return true;
 }
 
-/* ---- planners */
+/* ---- Planning a CONFIG SET, on worker 0. */
 
 /* Plans a change of requirepass. The Raft log gets only its hash, as the default user's
  * password. */

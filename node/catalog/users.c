@@ -22,7 +22,7 @@ static void reply_why(struct plan *p, const struct buf *why)
     reply_errorf(p->reply, "ERR %.*s", (int)why->len, (const char *)why->data);
 }
 
-/* ---- SETUSER */
+/* ---- The planner of ACL SETUSER. */
 
 /* Returns the key for the tombstone of a removed password. The tombstone distinguishes it from a
  * mistyped one, and keeps an old file from bringing it back. */
@@ -113,7 +113,7 @@ void users__set(struct plan *p)
     if (!p->reply->errored) reply_ok(p->reply);
 }
 
-/* ---- DELUSER, LOAD */
+/* ---- The planners of ACL DELUSER and ACL LOAD. */
 
 void users__delete(struct plan *p)
 {

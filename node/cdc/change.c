@@ -91,7 +91,7 @@ static void add_plain(struct adding *a)
         ADD(a, 1, a->u.args, a->u.argc, bytes_of(spec->name));
 }
 
-/* ---- streams */
+/* ---- Translating the effects on streams. */
 
 /* Translates XADD without its IDMP option, which a client may not combine with an explicit ID. */
 static void add_xadd(struct adding *a, const struct bytes *args, uint32_t argc)
@@ -174,7 +174,7 @@ static void add_xreadgroup(struct adding *a, const struct bytes *args, uint32_t 
     if (!bytes_is(args[4], "0")) add(a, (uint8_t)(count + 1), words, count, rest, COUNT_OF(rest));
 }
 
-/* ---- all effects */
+/* ---- Choosing the translation for each kind of effect. */
 
 uint32_t cdc_checksum(uint8_t type, struct bytes effect)
 {
@@ -254,7 +254,7 @@ static void add_of_key(struct adding *a, const struct bytes *args, uint32_t argc
     case OP_XCFGSET: add_xcfgset(a, args); return;
     case OP_NONE: case OP_TX: case OP_SOME: case OP_FLUSHDB: case OP_FLUSHALL: case OP_SWAPDB:
     case OP_FUNCTION_LOAD: case OP_FUNCTION_DELETE: case OP_FUNCTION_FLUSH:
-        break; /* These have no key. */
+        break; /* These opcodes have no key. */
     }
     a->rc = RC_UNSUPPORTED;
 }

@@ -18,7 +18,8 @@ enum change_scope {
     CHANGE_KEY,
     CHANGE_DATABASES, /* FLUSHDB, FLUSHALL or SWAPDB. */
     CHANGE_FUNCTIONS,
-    CHANGE_TICK,    /* A tick of the group's stream. Its words are the record's arguments. */
+    /* A tick (a position marker; see ticker.h). Its words are the WAL record's arguments. */
+    CHANGE_TICK,
     CHANGE_COPYING, /* The node was copying hash slots from its primary. */
 };
 struct cdc_change {

@@ -17,8 +17,8 @@
 
 /* If all changes are filtered out, the advanced cursor is still pushed at this interval. */
 #define HEARTBEAT_MS 1000
-/* Most unacknowledged bytes. Even with one more batch, this stays below the output limits of
- * subscribers. */
+/* The limit on unacknowledged bytes. Even with one more batch, this stays below the output
+ * limits of subscribers. */
 #define UNACKED_BYTES_MAX (3u << 20)
 #define LINGER_MS 2u /* Delay between batches for a subscriber that has caught up. */
 
@@ -51,7 +51,7 @@ static uint32_t *jobs_of(const struct worker *w)
     return part_state(w, cdc);
 }
 
-/* ---- jobs */
+/* ---- Submitting jobs and replying with their results. */
 
 static void on_done(struct worker *w, struct cdc_job *job);
 
@@ -98,7 +98,7 @@ static uint64_t reply_cursor(struct reply *r, const struct cdc_request *rq)
     return hash;
 }
 
-/* ---- subscriptions */
+/* ---- Subscriptions, which push batches of events. */
 
 bool cdc_is_subscribed(const struct conn *c)
 {
@@ -215,7 +215,7 @@ void cdc_acknowledge(struct call *call, struct bytes cursor)
     }
 }
 
-/* ---- commands */
+/* ---- The entry points of the commands. */
 
 bool cdc_take_cursor(struct bytes text, struct cdc_request *rq)
 {
@@ -245,7 +245,7 @@ void cdc_ask(struct call *call, const struct cdc_request *rq)
     k->asked = submit(c, rq);
     c->flags |= CONN_WAIT_ORDER;
     if (rq->block_ms < 0) return;
-    /* This shows the client as blocked, and lets a disconnect be noticed. */
+    /* This flag shows the client as blocked, and lets a disconnect be noticed. */
     c->flags |= CONN_WAIT_PAUSE;
     atomic_fetch_add_explicit(&node.blocked, 1, memory_order_relaxed);
 }
@@ -318,7 +318,7 @@ static bool cdc_unblock(struct conn *c, struct bytes error)
     return true;
 }
 
-/* ---- the worker's hooks */
+/* ---- The hooks that each worker calls. */
 
 static void conn_closed(struct conn *c)
 {

@@ -1,5 +1,6 @@
-/* node/cdc/client.h: the CDC state of client connections. These functions run on the
- * connection's worker, and hand the work to the reader or a coordinator thread as a job. */
+/* node/cdc/client.h: the change data capture (CDC) state of client connections. These functions
+ * run on the connection's worker, and hand the work to the reader thread or a coordinator thread
+ * as a job. */
 #ifndef MOON_NODE_CDC_CLIENT_H
 #define MOON_NODE_CDC_CLIENT_H
 

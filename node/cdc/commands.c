@@ -126,7 +126,7 @@ static void ask_unless(const char *error, struct call *c, const struct cdc_reque
         reply_error(c->reply, error);
 }
 
-/* ---- the stream */
+/* ---- The commands that read the change stream. */
 
 static void run_read(struct call *c)
 {

@@ -118,7 +118,7 @@ struct run {
     struct buf text;
     char error[300];  /* The error from the last member queried. */
     struct buf owned; /* For CREATE: each group's bitmap of hash slots. */
-    bool has_more;    /* A member has not read to its end. */
+    bool has_more;    /* Some member has more changes than it returned. */
     bool is_held_up;  /* A group could not be read. */
     uint32_t turn;
 };
@@ -245,7 +245,7 @@ static uint16_t snapshot_holder(const struct run *r, const struct stream_place *
     return SLOTMAP_NONE;
 }
 
-/* ---- reading */
+/* ---- Reading changes from the groups. */
 
 /* Fetches the CDC slot's position. This node's group is asked first, because a slot of that
  * group alone needs no other. */
@@ -331,7 +331,7 @@ static void read_round(struct run *r)
     if (r->job->events > 0) r->job->error = NULL;
 }
 
-/* ---- CDC slots */
+/* ---- Commands on CDC slots, which are sent to each group. */
 
 static void advance_round(struct run *r)
 {
@@ -401,7 +401,7 @@ static void create_round(struct run *r)
     buf_free(&made);
 }
 
-/* ---- the thread */
+/* ---- The thread that serves one request. */
 
 static void run_round(struct run *r, uint32_t *dropped)
 {
@@ -458,7 +458,7 @@ void cdc_coordinate(struct cdc_job *job)
     cdc_job_return(job);
 }
 
-/* ---- slot migration */
+/* ---- Handing the change stream over during a slot migration. */
 
 static bool await_tick(uint64_t ticket, uint64_t *time_out)
 {

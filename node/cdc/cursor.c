@@ -123,7 +123,7 @@ bool cdc_cursor_lags(const struct cdc_cursor *a, const struct cdc_cursor *b)
     return b->checkpoint == 0 || any_before(a->snapshot, b->snapshot, a->snapshot_logs);
 }
 
-/* ---- stream cursors */
+/* ---- Stream cursors, which are positions in the stream of a group or cluster. */
 
 void stream_cursor_format(const char *name, const struct stream_cursor *c,
                           const struct cdc_cursor *local, struct buf *out)

@@ -32,7 +32,8 @@ MUST_CHECK bool cdc_cursor_parse(struct bytes text, struct cdc_cursor *out);
 bool cdc_cursor_equal(const struct cdc_cursor *a, const struct cdc_cursor *b);
 /* Returns true if `a` is before `b` in any log. */
 bool cdc_cursor_lags(const struct cdc_cursor *a, const struct cdc_cursor *b);
-/* ---- A stream cursor has one tick per group, so it is valid on every member. */
+/* ---- Stream cursors. They have one tick (a position marker; see ticker.h) per group, so they
+ * are valid on every member. */
 
 #define CDC_NAME_MAX 64u
 #define STREAM_GROUPS_MAX 256u

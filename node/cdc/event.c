@@ -98,7 +98,7 @@ static const char *op_of(const struct event *e)
 /* The extra "source" fields in the stream of a group or cluster. */
 #define GROUP_FIELDS(X, e) X("group", (e)->view->group) X("tick", (e)->view->tick)
 
-/* ---- JSON */
+/* ---- Formatting an event as JSON. */
 
 static const struct engine_type *type_named(struct bytes name)
 {
@@ -180,7 +180,7 @@ static void reply_json(struct reply *r, const struct event *e)
     memcpy(out->data + start + 1, digits, count);
 }
 
-/* ---- RESP: the same fields as an array, without names */
+/* ---- Formatting an event as RESP: an array of the same fields, without names. */
 
 static void reply_resp(struct reply *r, const struct event *e)
 {

@@ -29,7 +29,7 @@ struct source { /* The read state of one log. */
     size_t at, group_end;
     uint64_t txid, parts;
 };
-struct begun { /* A transaction of which only some parts were taken. */
+struct begun { /* A cross-shard transaction whose records were taken from only some of its logs. */
     uint64_t txid, missing;
 };
 struct cdc_feed {
@@ -40,7 +40,7 @@ struct cdc_feed {
     struct source sources[SHARDS_MAX];
 };
 
-/* ---- cursors and generations */
+/* ---- Positioning a feed at a cursor, and moving between WAL generations. */
 
 void cdc_origin(const struct cdc_log *log, bool with_snapshot, struct cdc_cursor *out)
 {
@@ -200,7 +200,7 @@ const struct cdc_cursor *cdc_feed_cursor(const struct cdc_feed *f)
     return &f->cursor;
 }
 
-/* ---- one log */
+/* ---- Reading the next record group of one log. */
 
 static enum rc decode_frame(struct source *s, uint64_t until)
 {
@@ -290,7 +290,7 @@ static void step(struct source *s)
     s->place.skip++;
 }
 
-/* ---- taking the parts of a transaction */
+/* ---- Taking a transaction's records from each of its logs. */
 
 /* Takes the changes of the head group. Returns true if it stopped at a CHANGE_DATABASES. */
 static bool take_keys(struct cdc_feed *f, struct source *s)

@@ -1,7 +1,7 @@
-/* node/cdc/intervals.c: finds the changes between two ticks, on the reader thread. There is no
- * index of ticks. Instead a hidden CDC slot, the base, stays just before the oldest tick that is
- * needed, and advances by reading the WAL. Scans start at the base and stay open, so a consumer
- * that keeps going reads the WAL only once.
+/* node/cdc/intervals.c: finds the changes between two ticks (position markers; see ticker.h), on
+ * the reader thread. There is no index of ticks. Instead a hidden CDC slot, the base, stays just
+ * before the oldest tick that is needed, and advances by reading the WAL. Scans start at the
+ * base and stay open, so a consumer that keeps going reads the WAL only once.
  *
  * A member's WAL is not a faithful history while it copies hash slots from its primary, nor
  * where it has ticks that a failover discarded. Such intervals are refused, and the coordinator

@@ -183,7 +183,7 @@ static enum progress run_about_slot(const struct cdc_log *log, struct cdc_job *j
                                    : JOB_DONE;
 }
 
-/* ---- reading */
+/* ---- Reading the group's snapshot and changes. */
 
 static bool is_full(const struct cdc_job *job)
 {

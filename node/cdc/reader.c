@@ -85,7 +85,7 @@ enum rc cdc_reader_feed(const struct cdc_cursor *cursor, struct cdc_feed **out)
     return cdc_feed_open(&reader.log, cursor, out);
 }
 
-/* ---- one job */
+/* ---- Running one job. */
 
 static enum progress end_with(struct cdc_job *job, const char *error)
 {
@@ -201,7 +201,7 @@ void cdc_job_return(struct cdc_job *job)
     worker_post(job->home, arrive, bytes_view(&job, sizeof(struct cdc_job *)));
 }
 
-/* ---- the thread */
+/* ---- The main loop of the reader thread. */
 
 static uint64_t mono_ms(void)
 {
@@ -287,7 +287,7 @@ static void *read_for_ever(void *unused)
     return unused;
 }
 
-/* ---- called by other threads */
+/* ---- Functions that other threads call. */
 
 static void note_safe_lsn(void *ctx)
 {

@@ -28,7 +28,8 @@ enum cdc_route {
 
 struct cdc_request {
     enum cdc_route route;
-    /* The cursor of the last two routes. `cursor` then holds the progress in a snapshot. */
+    /* The cursor for CDC_OF_STREAM and CDC_OF_MEMBER. `cursor` then holds the progress in a
+     * snapshot. */
     struct stream_cursor stream;
     uint32_t group, node; /* This node's group and node numbers, in cluster mode. */
     /* If not 0, this node is asked as a replica, for the changes up to this tick. */
@@ -44,7 +45,7 @@ struct cdc_request {
 struct cdc_job {
     struct cdc_request rq;
     atomic_bool hurried; /* The worker sets this to make the job finish now. */
-    /* The result. */
+    /* The job's result is in this field and the following ones. */
     const char *error;
     struct buf out; /* The events, or the list of CDC slots. */
     uint64_t events;
@@ -69,7 +70,7 @@ void cdc_reader_submit(struct cdc_job *job);
 /* Posts a finished job back to its worker, from any other thread. */
 void cdc_job_return(struct cdc_job *job);
 
-/* ---- on the reader thread */
+/* ---- Functions for use on the reader thread. */
 MUST_CHECK enum rc cdc_reader_feed(const struct cdc_cursor *cursor, struct cdc_feed **out);
 enum progress cdc_reader_fail(struct cdc_job *job, enum rc rc);
 

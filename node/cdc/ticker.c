@@ -20,7 +20,8 @@ static struct watcher {
 } watchers[SHARDS_MAX];
 
 static struct {
-    /* cdc_group_lock() guards these fields. Tickets count the ticks written by this process. */
+    /* cdc_group_lock() guards these fields. A ticket is the number of a tick among those that
+     * this process has written. */
     uint64_t term; /* A random ID of this tenure as primary, or 0 before its first tick. */
     uint64_t made, confirmed, lost, confirmed_time;
     /* The oldest tick that the CDC slots needed as of the last confirmed tick. */
@@ -40,7 +41,7 @@ static struct {
     atomic_bool news, active;
 } ticker;
 
-/* ---- for other threads */
+/* ---- Functions that other threads call. */
 
 bool ticker_leads(void)
 {
@@ -103,7 +104,7 @@ uint64_t ticker_lag_ms(uint64_t acked)
                                                       : 1;
 }
 
-/* ---- a tick */
+/* ---- Writing one tick. */
 
 static void on_unit(struct shard_tap *t, const struct journal_head *head, bool joined,
                     const struct bytes *args, uint32_t argc)
@@ -224,7 +225,7 @@ static void when_alone(struct worker *w, bool alone)
         reactor_wake(&node.workers[i]->shard.reactor);
 }
 
-/* ---- scheduling */
+/* ---- Deciding when to write a tick. */
 
 /* Resets the ticker when this node's role changes. Pending tickets of a deposed primary become
  * TICKET_LOST. The caller holds cdc_group_lock(). */

@@ -9,7 +9,8 @@
  * to read the certificates. The pointers in *out are valid until cluster_bus_free(). On false,
  * why_out says what must be changed. */
 MUST_CHECK bool cluster_bus_settings(struct bus_opts *out, char *why_out, size_t why_bytes);
-void cluster_bus_free(void); /* Call after the bus has been closed. */
+/* Frees what cluster_bus_settings() has loaded. Call it after the bus has been closed. */
+void cluster_bus_free(void);
 /* Returns true if the bus uses TLS, so that certificates decide which nodes may link. Otherwise
  * node/catalog gives the bus its keys. Any thread may call it. */
 bool cluster_bus_speaks_tls(void);

@@ -31,7 +31,7 @@ static void set_error(struct running *r, const char *error)
                    strcmp(error, CTL_NO_QUORUM) == 0 ? "NOQUORUM" : "ERR", error);
 }
 
-/* ---- on the control thread */
+/* ---- Carrying out a change, on the control thread. */
 
 static void finish(struct running *r, const char *error)
 {
@@ -160,7 +160,7 @@ static void arrives(struct loop_post *post, struct loop *l)
     }
 }
 
-/* ---- on worker 0 */
+/* ---- Passing a change to the control thread and its answer back, on worker 0. */
 
 static void answered(struct cluster_answer *answer, struct worker *w)
 {
@@ -176,7 +176,7 @@ static void begin(struct worker *w, struct everywhere *ask, void *arg)
     worker_answer(w, ask);
 }
 
-/* ---- on the worker of the connection */
+/* ---- Starting a change and replying, on the connection's worker. */
 
 static void reply(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {

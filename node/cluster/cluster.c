@@ -25,7 +25,7 @@ static struct {
     uint16_t me;
 } newest = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
-/* ---- slot maps */
+/* ---- Publishing slot maps and taking them up. */
 
 void cluster__on_map(void *ctx, struct slotmap *map, uint16_t me)
 {
@@ -84,7 +84,8 @@ static void take_map(struct worker *w)
     w->map_me = newest.me;
     (void)pthread_mutex_unlock(&newest.lock);
     if (w->index == 0) engine_withhold_new_types(has_older_member(w->map));
-    if (w->index == 0) cluster__take_answers(w); /* Answers raise the same version as maps do. */
+    /* The control thread's answers to worker 0 raise the same version as new maps do. */
+    if (w->index == 0) cluster__take_answers(w);
 }
 
 void cluster__begin_pass(struct worker *w)
@@ -95,7 +96,7 @@ void cluster__begin_pass(struct worker *w)
         take_map(w);
 }
 
-/* ---- settings */
+/* ---- Using the cluster settings. */
 
 void cluster_self(struct ctl_self *out)
 {
@@ -135,7 +136,7 @@ bool cluster_settings_fit(void)
     return false;
 }
 
-/* ---- data loaded at startup */
+/* ---- Checking the data that was loaded at startup. */
 
 bool cluster_data_fits(void)
 {
@@ -161,7 +162,7 @@ uint64_t cluster_keys(void)
     return keys;
 }
 
-/* ---- requests */
+/* ---- Checking requests against the slot map. */
 
 struct route_rules cluster_rules(void)
 {
@@ -234,8 +235,8 @@ static enum route route(struct worker *w, const struct request *rq, uint16_t *sl
     return r;
 }
 
-/* Routes a command inside a script or EXEC. migration_admit() has admitted that as a whole, so a
- * slot that is being imported counts as local. */
+/* Routes a command inside a script or EXEC. migration_admit() has admitted the script or EXEC as
+ * a whole, so a slot that is being imported counts as local. */
 static enum route route_inside(struct worker *w, const struct request *rq, uint16_t *slot_out)
 {
     enum route r = route(w, rq, slot_out);

@@ -42,7 +42,7 @@ extern struct cluster_opts cluster_opts;
 /* The state of cluster-wide definitions on this node. node/catalog writes it, and any thread may
  * read it. */
 extern struct cluster_definitions {
-    atomic_bool pending;      /* The node still lacks some of them, and is not ready. */
+    atomic_bool pending;      /* The node still lacks some definitions, and is not ready. */
     _Atomic uint32_t awaited; /* How many members have yet to restart with a new password. */
     _Atomic uint32_t aside;   /* How many definitions were set aside in a merge. */
     /* The credential that a node needs to join: "anybody" (none), "password" or "certificate". */
@@ -55,7 +55,7 @@ extern struct cluster_definitions {
  * that this node has. */
 const char *cluster_refuses_first_slots(const struct worker *w);
 
-/* ---- on worker 0 */
+/* ---- Functions that worker 0 calls. */
 /* cluster_post() queues work for the control thread, and returns false if the node is stopping.
  * The control thread sends the result back with cluster_answer(), whose `run` is then called on
  * worker 0. */
@@ -70,15 +70,17 @@ void cluster_answer(struct cluster_answer *answer);
  * false it has logged the reason. */
 bool cluster_claim_slots(struct worker *w);
 
-/* ---- on the main thread, at startup. Validates the cluster settings; on false it has logged
- * the reason. */
+/* ---- The main thread calls this function at startup. It validates the cluster settings; on
+ * false it has logged the reason. */
 bool cluster_settings_fit(void);
-/* ---- on the main thread, once all shards have loaded their data and before it changes */
+/* ---- Called on the main thread, once all shards have loaded their data and before the data
+ * changes. */
 /* Checks that cluster mode can serve the data. On false it has logged the reason. */
 bool cluster_data_fits(void);
 
-/* ---- on any worker */
-/* Rises with each new slot map, and with each answer for worker 0. */
+/* ---- Any worker may use what follows. */
+/* A counter that rises with each new slot map, and with each answer of the control thread to
+ * worker 0. */
 extern _Atomic uint64_t cluster_map_version;
 /* Checks a request in cluster mode (w->map is set). Returns false if it may not run now: either
  * `reply` has the error or redirection, or the request was postponed (c->skip_batch). */

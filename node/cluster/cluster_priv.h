@@ -9,7 +9,7 @@ void cluster__on_map(void *ctx, struct slotmap *map, uint16_t me);
 void cluster__drop_map(void); /* Releases the newest slot map, which no worker has taken yet. */
 void cluster__show_links(struct reply *r);
 void cluster__reply_usage(struct call *c);
-/* Wakes worker 0 to handle its answers. Any thread may call it. */
+/* Wakes worker 0 to handle the control thread's answers. Any thread may call it. */
 void cluster__tell_worker0(void);
 void cluster__take_answers(struct worker *w);
 /* Takes the newest slot map at the start of an event-loop iteration. */

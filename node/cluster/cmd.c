@@ -423,7 +423,7 @@ static void reply_usage(struct call *c)
         shown_len(c->argv[1]), (const char *)c->argv[1].data);
 }
 
-/* ---- SETSLOT */
+/* ---- CLUSTER SETSLOT */
 
 static void mark_slot(struct call *c, uint16_t slot, uint8_t mark, struct topo_id peer)
 {
@@ -514,7 +514,7 @@ static void run_setslot(struct call *c)
         reply_ok(c->reply);
 }
 
-/* ---- epochs */
+/* ---- CLUSTER SET-CONFIG-EPOCH and BUMPEPOCH */
 
 static void set_epoch(struct call *c, uint64_t epoch, bool initial)
 {
@@ -558,7 +558,7 @@ static void run_bumpepoch(struct call *c)
         reply_status(c->reply, still);
 }
 
-/* ---- RESET */
+/* ---- CLUSTER RESET */
 
 static void run_reset(struct call *c)
 {

@@ -15,7 +15,7 @@ _Atomic uint64_t cluster_group_lost_bytes;
 static pthread_mutex_t settings_lock = PTHREAD_MUTEX_INITIALIZER;
 static struct group_settings settings;
 
-/* These belong to the control thread. */
+/* These variables belong to the control thread. */
 static struct group *group;
 static struct ctl_call proposal;
 static struct group_wait *waits;
@@ -60,7 +60,7 @@ static void ask_waits(const struct group_inputs *in)
     }
 }
 
-/* ---- outputs */
+/* ---- Carrying out the state machine's outputs. */
 
 static void send_beat(void *ctx, struct topo_id to, const struct group_beat *beat)
 {
@@ -99,7 +99,7 @@ static void set_lease(void *ctx, uint64_t until_ms)
     flow_set_lease(until_ms);
 }
 
-/* ---- inputs */
+/* ---- Gathering the state machine's inputs. */
 
 static bool on_message(struct loop *l, const struct bus_node *from, uint16_t channel, uint8_t type,
                        struct bytes body)

@@ -24,7 +24,7 @@ struct group_command {
     struct buf error, text; /* If both are empty, the reply is OK. */
 };
 
-/* ---- to the control thread and back */
+/* ---- Carrying a command to the control thread, and its answer back. */
 
 /* Sends the answer, with `error` unless that is NULL. It always returns true, so that an is_over
  * callback can return its result. */

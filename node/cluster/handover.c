@@ -20,7 +20,7 @@ uint32_t handover_shutdowns[SHARDS_MAX];
 
 static _Atomic uint64_t began_ms; /* 0 if the node is not stopping. */
 static _Atomic uint64_t deadline_ms;
-/* When it was last seen as primary during this shutdown, or 0. */
+/* When this node was last seen as primary during this shutdown, or 0. */
 static _Atomic uint64_t primary_ms;
 static atomic_bool done;
 

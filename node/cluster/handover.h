@@ -10,18 +10,18 @@
 
 #define HANDOVER_POLL_MS 5
 
-/* ---- on any thread */
+/* ---- Any thread may call these functions. */
 void handover_begin(void);
 /* Returns true if the node may stop: it has handed over, has no replica to hand over to, or has
  * tried long enough. */
 bool handover_is_over(void);
-void handover_cancel(void); /* The node keeps running after all. */
+void handover_cancel(void); /* Call it if the node keeps running after all. */
 
 /* The number of SHUTDOWN commands among each worker's w->outstanding requests; a handover waits
  * only for the others. Each worker uses its own element. */
 extern uint32_t handover_shutdowns[SHARDS_MAX];
 
-/* ---- on the control thread, before and after each step of the group */
+/* ---- The control thread calls these before and after each step of the failover state machine. */
 struct loop;
 bool handover__is_stopping(void);
 void handover__after_step(struct loop *l);

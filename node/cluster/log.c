@@ -34,7 +34,7 @@ static struct {
 } control;
 static struct inbox answers;
 
-/* ---- on the control thread */
+/* ---- Running the Raft log on the control thread. */
 
 static bool has_keys(void)
 {
@@ -120,7 +120,7 @@ static enum rc open_thread(char *why, size_t why_bytes)
     return control.rc;
 }
 
-/* ---- on worker 0 */
+/* ---- Opening the Raft log and exchanging work with the control thread, on worker 0. */
 
 static enum rc open_solo(struct worker *w, char *why, size_t why_bytes)
 {

@@ -32,7 +32,7 @@ uint64_t cluster_offset(void)
     return atomic_load_explicit(&own_offset, memory_order_relaxed);
 }
 
-/* ---- on the control thread */
+/* ---- Building the report, on the control thread. */
 
 static uint64_t reported_ms;
 static struct cluster_health health;
@@ -116,7 +116,7 @@ const struct loop_part cluster_report_part = {.open = report,
                                               .on_link = on_link,
                                               .close = close_part};
 
-/* ---- on any worker */
+/* ---- Reading the report, on any worker. */
 
 void cluster_control(struct cluster_control *out)
 {

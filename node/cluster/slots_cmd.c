@@ -282,7 +282,7 @@ static void run_clusterscan(struct call *c)
     }
 }
 
-/* ---- SLOT-STATS */
+/* ---- CLUSTER SLOT-STATS */
 
 struct stats_query {
     uint32_t from, to;

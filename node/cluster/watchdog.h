@@ -8,7 +8,8 @@
 struct watchdog_report {
     /* A shard or its disk has made no progress for so long that a replica should take over. */
     bool shard_hangs, disk_hangs;
-    /* The share of the last ten seconds or so in which a request would have waited for some shard. */
+    /* The share of the last ten seconds or so in which a request would have waited for some
+     * shard. */
     uint32_t blocked_percent;
     /* The longest that a request would have waited for a shard in the last ten to twenty
      * seconds. */

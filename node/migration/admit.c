@@ -64,7 +64,8 @@ static struct keys keys_of(struct conn *c, const struct request *rq, struct buf 
     return k;
 }
 
-/* Takes the slot's turn and counts the request's missing keys. Returns false if `c` must wait. */
+/* Takes the slot's lock (its "turn") and counts the request's missing keys. Returns false if `c`
+ * must wait. */
 static bool look_up(struct conn *c, const struct request *rq, struct keys *k)
 {
     assert(k->count > 0 && !k->cross_slot);
@@ -114,14 +115,14 @@ static enum migration_verdict hold(struct conn *c, const struct request *rq)
                               : refuse(c, rq, "TRYAGAIN The slot is changing its owner");
 }
 
-/* Admits a request for a MIGRATING slot. It holds the slot's turn until it has run, so no
- * MIGRATE or DEL can come between the key lookup and the command. */
+/* Admits a request for a MIGRATING slot. The request holds the slot's lock (its "turn") until it
+ * has run, so no MIGRATE or DEL can come between the key lookup and the command. */
 static enum migration_verdict admit_migrating(struct conn *c, const struct request *rq,
                                               struct keys *k)
 {
     assert(migration__of(c->worker)->map->group_of[k->slot] == migration__of(c->worker)->group);
     if (!migration__of(c->worker)->primary) return reject(c, rq, NULL, ROUTE_MOVED, k->slot);
-    /* This is MIGRATE's own thread, whose command already holds the turn. */
+    /* The request comes from the thread of a MIGRATE, which already holds the slot's lock. */
     if (c->session.user == ACL_NODE) return MIGRATION_ROUTE;
     if (!migration__drained(c->worker->map->version)) return hold(c, rq);
     if (rq->spec->traits & TRAIT_SENDS_KEYS)
@@ -215,7 +216,7 @@ const char *migration_refuses_script(struct worker *w, const struct request *rq)
     return here ? NULL : "Script attempted to access a non local key in a cluster node";
 }
 
-/* ---- after the change of owner */
+/* ---- Redirecting blocked clients and subscribers after a slot has changed owner. */
 
 struct departure {
     const struct migration_worker *before;

@@ -19,7 +19,8 @@ struct migration_client {
     enum turn turn;
     uint16_t slot; /* queue_lock guards this field and those below. */
     struct migration_client *behind;
-    /* Key names for the slot's worker to look up. It empties them when it answers. */
+    /* Key names for the slot's worker to look up. That worker empties the buffer when it
+     * answers. */
     struct buf names;
     uint32_t missing;
 };
@@ -70,7 +71,7 @@ bool migration__hold(struct conn *c)
     return sc->held;
 }
 
-/* ---- turns */
+/* ---- Turns: the FIFO locks on slots that CLUSTER SETSLOT has marked. */
 
 /* Adds the client to the queue if necessary. Returns true if it is first for its slot and has no
  * lookup pending. */

@@ -21,7 +21,7 @@ static bool is_primary(struct call *c)
                                 refuse(c, "ERR Slot migration can only be used on primary nodes."));
 }
 
-/* ---- plans */
+/* ---- Commands that propose or cancel a migration. */
 
 struct selection {
     bool has[SLOT_COUNT];
@@ -135,7 +135,7 @@ static void run_cancel(struct call *c)
         reply_error(c->reply, "ERR No migrations ongoing");
 }
 
-/* ---- status */
+/* ---- Commands that show the state of migrations. */
 
 static void put_text(struct reply *r, const char *name, struct bytes text)
 {

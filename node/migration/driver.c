@@ -20,7 +20,7 @@
 #define FROZEN_NAP_NS 100000
 #define RETRY_MS 100
 #define DIAL_MS 10000u
-#define WINDOW 16u            /* Most commands in flight to the target. */
+#define WINDOW 16u            /* The maximum number of commands in flight to the target. */
 #define LAG_BYTES (64u << 10) /* Catch-up ends once a round sends less than this. */
 /* Catch-up also ends after this many rounds, if writes keep the lag high. */
 #define CATCH_UP_ROUNDS_MAX 16u
@@ -73,7 +73,7 @@ static bool nap(struct driver *d)
     return goes_on(d);
 }
 
-/* ---- the Raft log */
+/* ---- Proposing the migration's steps to the Raft log. */
 
 static void on_result(struct ctl_call *call, const struct ctl_result *result)
 {
@@ -120,7 +120,7 @@ static bool step_to(struct driver *d, uint8_t state)
     return propose(d, TOPO_MIG_STEP, &step) && goes_on(d);
 }
 
-/* ---- the target */
+/* ---- Talking to the target node. */
 
 static bool fail_link(struct driver *d)
 {
@@ -193,7 +193,7 @@ static bool sync_target(struct driver *d)
                                    fail(d, "", BYTES_LIT("the target has not synced its WAL")));
 }
 
-/* ---- the data */
+/* ---- Sending the slots' data. */
 
 /* Sends the queue's current contents, in chunks of whole records. */
 static bool send_queue(struct driver *d, struct export_lane *lane, struct export_queue *q)
@@ -217,7 +217,8 @@ static bool send_queue(struct driver *d, struct export_lane *lane, struct export
     return true;
 }
 
-/* Sends from all lanes. A shard's changes are sent only after its whole snapshot. */
+/* Sends from the queues of all workers. A shard's changes are sent only after its whole
+ * snapshot. */
 static bool send_lanes(struct driver *d, bool *copied_out)
 {
     assert(slot_export.stage == EXPORT_STREAMS);

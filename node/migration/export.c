@@ -25,7 +25,7 @@ static void interrupt(const char *fault)
     slot_export.interrupted = true;
 }
 
-/* ---- lanes */
+/* ---- Filling each worker's queues (its "lane") with the snapshot and later effects. */
 
 static void enqueue(struct export_lane *lane, struct export_queue *q,
                     const struct journal_head *head, const struct bytes *args, uint32_t argc)
@@ -146,7 +146,7 @@ static void step_lane(struct worker *w)
     migration_wake();
 }
 
-/* ---- worker 0 */
+/* ---- Starting and ending an export, on worker 0. */
 
 static void start(const struct migration_worker *s)
 {

@@ -14,7 +14,8 @@ struct export_queue {
     uint64_t sent;
     _Atomic uint64_t unsent; /* May be read without the lock. */
 };
-struct export_lane {      /* One worker's share of the export. */
+/* A lane is one worker's share of the export: its queues of data for the target. */
+struct export_lane {
     pthread_mutex_t lock; /* Guards both queues. */
     struct export_queue snapshot, changes;
     atomic_bool walks, tapped;

@@ -188,7 +188,7 @@ void migration__run_import(struct call *c)
     }
 }
 
-/* ---- purging */
+/* ---- Purging the keys of slots that this group does not own. */
 
 static void publish(struct migration_worker *s)
 {

@@ -13,7 +13,7 @@
 #include "shard/rt/inbox.h"
 #include "shard/rt/sock.h"
 
-#define AT_ONCE_MAX 16u /* Most MIGRATE threads per worker. */
+#define AT_ONCE_MAX 16u /* The maximum number of MIGRATE threads per worker. */
 #define IDLE_MS_IF_NONE 1000
 
 struct job {
@@ -68,7 +68,7 @@ static bool has_done(const struct worker *w)
 const struct worker_part migrate_part = {
     .state_bytes = sizeof(struct migrate_work), .go_on = take_done, .pending = has_done};
 
-/* ---- on the connection's worker */
+/* ---- Starting and tracking MIGRATE jobs, on the connection's worker. */
 
 static bool connect_here(struct worker *w, struct job *j)
 {

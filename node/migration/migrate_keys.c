@@ -46,7 +46,7 @@ static bool take_error(struct migration *m, const struct resp_value *v)
     return v->type != RESP_ERROR || fail(m, "ERR Target instance replied with error: ", v->text);
 }
 
-/* ---- reading */
+/* ---- Reading the keys from this node. */
 
 static void add_restore(struct migration *m, struct bytes key, int64_t expire_ms,
                         struct bytes payload)
@@ -100,7 +100,7 @@ static bool gather(struct migration *m)
     return true;
 }
 
-/* ---- sending */
+/* ---- Sending the keys to the target, and deleting them here. */
 
 static bool has_any(const struct migration *m)
 {

@@ -30,7 +30,7 @@ bool migration__ready(uint64_t version)
     return migration__drained(version);
 }
 
-/* ---- the map */
+/* ---- Deriving the state of each slot from the slot map. */
 
 bool migration_is_importing(const struct worker *w, uint16_t slot)
 {
@@ -163,7 +163,7 @@ static void pass_begin(struct worker *w)
     s->woken = true;
 }
 
-/* ---- the worker's hooks */
+/* ---- The hooks that each worker calls. */
 
 static void go_on(struct worker *w)
 {

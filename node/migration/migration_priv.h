@@ -22,7 +22,8 @@ struct migration_worker {
      * frozen. */
     bool exports, imports, freezes;
     uint8_t state[SLOT_COUNT]; /* An enum slot_state for each slot. */
-    /* Clients that are postponed, queued for a turn or being drained. */
+    /* Clients whose request is postponed, waits for a slot's lock (its "turn"), or was admitted
+     * under an older map and is still in flight. */
     struct migration_client *clients;
 
     bool hidden[SLOT_COUNT];
@@ -58,18 +59,19 @@ static inline bool migration_is_open(const struct topo_migration *m)
     return m->state < TOPO_MIG_DONE;
 }
 
-/* ---- migration.c */
+/* ---- The state of migrations according to the slot map (migration.c). */
 bool migration__is_ours(const struct migration_worker *s, struct topo_id group);
 /* Returns the unfinished migration from or to that group, or NULL. */
 const struct topo_migration *migration__migration_of(const struct slotmap *map, uint16_t group);
 /* Returns why an unfinished migration can no longer commit, or NULL. */
 const char *migration__obstacle(const struct slotmap *map, const struct topo_migration *m);
-/* Returns true if all workers have drained up to `version`. Any thread may call it. */
+/* Returns true if all workers have drained up to map `version`: the requests that they admitted
+ * under older maps have run. Any thread may call it. */
 bool migration__drained(uint64_t version);
 /* Returns true if all workers have both drained and purged up to `version`. */
 bool migration__ready(uint64_t version);
 
-/* ---- clients.c */
+/* ---- The migration state of connections (clients.c). */
 bool migration__is_asking(const struct conn *c);
 /* Postpones the request until the next wakeup. Returns false if it has waited too long. */
 MUST_CHECK bool migration__hold(struct conn *c);
@@ -89,16 +91,18 @@ void migration__begin_drain(struct conn *c);
 bool migration__visit_clients(struct worker *w, bool news);
 void migration__client_closed(struct conn *c);
 
-/* ---- admit.c. Redirects a blocked client, and unsubscribes a sharded subscriber, whose slots
- * were served here in `before` but are not in the worker's new map. */
+/* ---- After a change of owner (admit.c). migration__redirect() redirects a blocked client, and
+ * unsubscribes a sharded subscriber, whose slots were served here in `before` but are not in the
+ * worker's new map. */
 void migration__redirect(struct conn *c, const struct migration_worker *before);
 
-/* ---- hide.c */
-void migration__hide_staged(struct worker *w); /* Call it after adopting a new map. */
+/* ---- Hiding the keys of slots that are arriving or have left (hide.c). */
+/* Hides the slots that are being imported. Call it after adopting a new map. */
+void migration__hide_staged(struct worker *w);
 /* Hides the slots that have left, and stops hiding once their keys are purged. */
 void migration__hide_departed(struct worker *w);
 
-/* ---- import.c */
+/* ---- Applying imported records and purging leftover keys (import.c). */
 /* Applies the source's records to this shard. `states` has an enum slot_state for each slot. */
 MUST_CHECK enum rc migration__apply_units(struct shard *s, const uint8_t *states,
                                           struct bytes units, struct buf *why);

@@ -276,7 +276,7 @@ static bool owes(const struct worker *w)
 const struct worker_part checkpoint_part = {
     .state_bytes = sizeof(struct snap_checkpoint), .open = open_part, .cron = cron, .owes = owes};
 
-/* ---- for INFO */
+/* ---- Statistics for INFO. */
 
 void checkpoint_found(uint64_t base_bytes, uint64_t bytes)
 {

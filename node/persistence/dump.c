@@ -60,7 +60,7 @@ static struct {
     pthread_mutex_t mutex;
     pthread_cond_t came;
     struct piece *head, **tail; /* The queue, guarded by the mutex. */
-    /* While a large value is being written, only pieces with this key may be taken. */
+    /* While a large value is being written, only pieces with this key may leave the queue. */
     const void *key;
     uint32_t left;            /* Shards still producing pieces, guarded by the mutex. */
     _Atomic uint64_t waiting; /* Bytes in the queue. */
@@ -101,7 +101,7 @@ static uint64_t dirty(void)
     return sum;
 }
 
-/* ---- step 2: the queue */
+/* ---- Step 2: the queue through which the shards pass pieces to the writer thread. */
 
 static void push(struct piece *p)
 {
@@ -335,7 +335,7 @@ static void cannot_send(enum rc rc)
     saving_over();
 }
 
-/* ---- worker 0 */
+/* ---- Starting, cancelling and waiting for dumps, on worker 0. */
 
 bool dump_send(struct worker *w, const struct dump_sink *sink)
 {
@@ -437,7 +437,7 @@ static void on_tick(struct timer *t)
     if (run.scheduled || run.waiters != NULL || dump_is_last()) arm(w);
 }
 
-/* ---- save points */
+/* ---- Save points (the `save` setting). */
 
 static bool is_due(const struct worker *w)
 {
@@ -462,7 +462,9 @@ static bool is_due(const struct worker *w)
 bool dump_is_due_at_stop(void)
 {
     char points[256];
-    config_lock(); /* The main thread calls this too, and no barrier pauses it. */
+    /* The lock is needed because the main thread calls this too, and no barrier pauses that
+     * thread. */
+    config_lock();
     config_text("save", points);
     bool has_wal = config.appendonly;
     config_unlock();
@@ -542,7 +544,7 @@ const struct worker_part dump_part = {.state_bytes = sizeof(struct snap_pieces),
                                       .owes = owes,
                                       .before_stop = save_before_stop};
 
-/* ---- for INFO */
+/* ---- Statistics for INFO. */
 
 void dump_facts(struct dump_facts *out)
 {

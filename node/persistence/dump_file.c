@@ -30,7 +30,7 @@ static void block_make(struct dump_file *f)
     f->block = mem_alloc(MEM_NODE, STORED_BYTES);
 }
 
-/* ---- writing */
+/* ---- Writing a file, with optional encryption. */
 
 int dump_file_begin(struct dump_file *f, int fd)
 {
@@ -79,7 +79,7 @@ void dump_file_free(struct dump_file *f)
     f->block = NULL;
 }
 
-/* ---- reading */
+/* ---- Reading a file, decrypting it if needed. */
 
 static int64_t read_all(struct io *io, int fd, uint8_t *into, size_t len, uint64_t offset)
 {

@@ -114,7 +114,7 @@ void late_log_counts(void)
     if (atomic_load(&late.stage) == LATE_BEGAN) atomic_store(&late.stage, LATE_COUNTS);
 }
 
-/* ---- switching off */
+/* ---- Switching the WAL off. */
 
 static enum rc take_logs(struct worker *leader);
 static void cannot_end(enum rc rc)
@@ -144,7 +144,7 @@ static enum rc take_logs(struct worker *leader)
     for (uint32_t i = 0; i < node.shards; i++) {
         struct worker *w = node.workers[i];
         shard_pass_end(&w->shard);
-        /* Under `always`, some reply would always be waiting. */
+        /* Leave `appendfsync always`, under which some reply would always be waiting. */
         worker__set_policy(w, JOURNAL_EVERYSEC);
         if (is_waited_for(w)) return RC_AGAIN;
     }

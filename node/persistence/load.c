@@ -42,7 +42,7 @@
 
 int64_t load_until_us;
 
-/* ---- progress */
+/* ---- Reporting the progress of the load. */
 
 void load_progress(uint64_t *done_out, uint64_t *total_out)
 {
@@ -71,7 +71,7 @@ static void tell_progress(const char *doing)
     notify_service("STATUS=Loading: %.0f %% done\nEXTEND_TIMEOUT_USEC=%u", percent, PATIENCE_US);
 }
 
-/* ---- main thread: signals */
+/* ---- Waiting for the workers and for signals, on the main thread. */
 
 static void note_stop(int number)
 {
@@ -114,7 +114,7 @@ static bool wait_workers(const sigset_t *signals, const char *doing)
     return !atomic_load_explicit(&l->failed, memory_order_acquire);
 }
 
-/* ---- main thread: the phases */
+/* ---- Running the phases, on the main thread. */
 
 bool load_watch(void *ctx, uint64_t done, uint64_t total)
 {
@@ -243,7 +243,7 @@ static bool load_node(struct io *io, const sigset_t *signals, bool *failed_out)
     return !*failed_out && !atomic_load(&node.stopping);
 }
 
-/* ---- on each worker */
+/* ---- Each worker's share of the load. */
 
 struct loading { /* Lets worker 0 begin accepting clients if the load takes long. */
     struct worker *worker;

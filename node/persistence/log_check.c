@@ -35,7 +35,8 @@ static enum log_check_exit repair(struct io *io)
     struct journal_set *set = NULL;
     struct buf why;
     buf_init(&why, MEM_NODE);
-    enum rc rc = journal_set_open(&opts, io, &set, &why); /* This logs what the repair loses. */
+    /* Opening the WAL logs what the repair loses. */
+    enum rc rc = journal_set_open(&opts, io, &set, &why);
     if (rc == RC_OK && config.log_repair) rc = journal_set_start(set, &why);
     enum log_check_exit code = rc == RC_OK ? LOG_CHECK_OK : fail(rc, &why);
     if (set != NULL) journal_set_close(set);

@@ -26,8 +26,8 @@ bool renames_may_log_names(const struct shard *s, const struct db_key *from,
     /* The history of a key is rebuilt from that key's effects alone. */
     if (temporal_records(s, from) || temporal_records(s, to)) return false;
     if (!config.cluster_enabled) return true;
-    /* A cluster copies and moves slots separately, so both keys must be in one slot. At feature level 1 a
-     * node may still go back to the previous release, which cannot read the record. */
+    /* A cluster copies and moves slots separately, so both keys must be in one slot. At feature
+     * level 1 a node may still go back to the previous release, which cannot read the record. */
     const struct slotmap *map = worker_self()->map;
     return from->slot == to->slot && map != NULL && map->level >= 2;
 }

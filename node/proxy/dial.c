@@ -25,12 +25,14 @@ struct dial {
 };
 struct arrival {
     struct inbox_link link;
-    /* An fd of -1 means that the node is unreachable. Tag 0 means that it dialed us. */
+    /* An fd of -1 means that the other node is unreachable. Tag 0 means that it dialed this
+     * node. */
     struct bus_bulk bulk;
 };
 
 static struct inbox arrivals[SHARDS_MAX];
-/* Which workers accept arrivals. The control thread may start before a worker and outlive it. */
+/* For each worker, true while it accepts connections from the bus. The control thread may start
+ * before a worker and outlive it. */
 static bool listens[SHARDS_MAX];
 static pthread_mutex_t listens_lock = PTHREAD_MUTEX_INITIALIZER;
 
@@ -41,7 +43,7 @@ static void discard(struct bus_bulk bulk)
     buf_free(&bulk.unsent);
 }
 
-/* ---- on the control thread */
+/* ---- Dialing and handing connections over, on the control thread. */
 
 static struct dial *waiting, **waiting_tail = &waiting;
 static struct {
@@ -122,7 +124,7 @@ static void queue_dial(struct loop_post *post, struct loop *l)
     waiting_tail = &d->next;
 }
 
-/* ---- on the workers */
+/* ---- Requesting and taking connections, on the workers. */
 
 void dial__listen(struct worker *w, bool on)
 {

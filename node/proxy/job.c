@@ -114,7 +114,7 @@ static void take_newest_map(struct proxy_job *j)
     add_primaries(j, request);
 }
 
-/* ---- how a fragment ends */
+/* ---- Handling a fragment's reply or failure. */
 
 static void finish(struct fragment *f)
 {
@@ -157,7 +157,7 @@ void fragment__not_delivered(struct fragment *f)
 void fragment__outcome_unknown(struct fragment *f)
 {
     assert(f->state == FRAGMENT_SENT);
-    /* Such a job only reads, so it is safe to retry. */
+    /* A JOB_SAME_LAYOUT job only reads, so it is safe to retry. */
     if ((f->job->flags & JOB_SAME_LAYOUT) && !f->job->client->saw_eof) {
         fragment__not_delivered(f);
         return;
@@ -196,7 +196,7 @@ void fragment__answered(struct fragment *f)
     retry(f);
 }
 
-/* ---- sending */
+/* ---- Choosing each fragment's node and sending it. */
 
 /* Returns the group to send the fragment to. The address in a redirect is ignored, because the
  * Raft log brings the same change to this node's map. */
@@ -265,7 +265,7 @@ void job__submit(struct proxy_job *j)
     if (p->unsent == j->count) send_job(j);
 }
 
-/* ---- answering */
+/* ---- Answering the client. */
 
 static bool was_done_before(const struct proxy_job *j, struct bytes error)
 {

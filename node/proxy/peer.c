@@ -59,7 +59,7 @@ bool peer__layout_held(struct call *c)
     return held;
 }
 
-/* ---- the session */
+/* ---- @SESSION, which passes the client's user and options to the peer. */
 
 /* The client's own node has already checked the request's ACL. Only the commands of a script or
  * trigger must be checked where they run. */
@@ -123,7 +123,7 @@ static void run_session(struct call *call)
         p->peer.denied |= workspace_bind(c, call->argv[7]) != NULL;
 }
 
-/* ---- the fence */
+/* ---- The fence: after one refusal, a peer refuses all requests until @RESUME. */
 
 static void run_resume(struct call *call)
 {
@@ -151,7 +151,7 @@ bool peer__admits(struct conn *c, const struct request *rq)
     return false;
 }
 
-/* ---- the commands */
+/* ---- The commands that only peers may send. */
 
 static struct cmd_spec commands[9], scope_command;
 

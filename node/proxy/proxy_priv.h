@@ -24,15 +24,15 @@ enum proxy_verdict {
     "outside of MULTI"
 #define RESEND_ERROR "RESEND not run" /* Only nodes see this error; it means "safe to retry". */
 
-/* The commands that one node is sent for a job. The fragment's reply is their first error, or
- * else their last reply. */
+/* A fragment holds the commands that one node is sent for a job. Its reply is the first error
+ * among their replies, or else the last reply. */
 struct fragment {
     struct proxy_job *job;
     struct fragment *next_sent; /* The next fragment in flight on the same upstream. */
     enum { FRAGMENT_UNSENT, FRAGMENT_SENT, FRAGMENT_DONE } state;
     uint16_t slot; /* The fragment goes to this slot's primary, or to `node` if it is NO_SLOT. */
-    struct topo_id node; /* The node that it was last sent to. */
-    bool asking;         /* Send it with ASKING to the node that imports the slot. */
+    struct topo_id node; /* The node that the fragment was last sent to. */
+    bool asking;         /* Send the fragment with ASKING to the node that imports the slot. */
     uint32_t commands, replies_due;
     uint32_t keys; /* Number of keys in this fragment of a split command. */
     struct buf request, reply;
@@ -54,7 +54,8 @@ enum job_flag {
     JOB_CATALOG = 1 << 6,
     JOB_UNWATCH = 1 << 7,  /* The peer first drops the client's earlier WATCH. */
     JOB_OWN_NODE = 1 << 8, /* Also runs on this node, even if it is a replica. */
-    JOB_AS_USER = 1 << 9, /* The peer must run it as the client's user, even an unrestricted one. */
+    /* The peer must run the job as the client's user, even an unrestricted one. */
+    JOB_AS_USER = 1 << 9,
 };
 
 /* One forwarded request of a client. */
@@ -69,10 +70,12 @@ struct proxy_job {
     uint32_t *fragment_of, keys;
     uint64_t cursor_tag; /* For SCAN: the layout tag at the time the job was created. */
     job_merge *merge;
-    /* A reply did not have the shape that its command promises. The client gets MALFORMED_ERROR instead of the merge. */
+    /* A reply did not have the shape that its command promises. The client gets MALFORMED_ERROR
+     * instead of the merged reply. */
     bool malformed;
     uint32_t pend; /* The job's place in the connection's reply order. */
-    /* If set, the scatter request that takes the result, instead of `merge` and `pend`. */
+    /* If set, the request to all primaries (scatter.c) that takes the result; `merge` and `pend`
+     * are then not used. */
     struct everywhere *ask;
 };
 
@@ -139,12 +142,12 @@ static inline bool proxy__begins(struct bytes text, const char *start)
     return text.len >= strlen(start) && memcmp(text.data, start, strlen(start)) == 0;
 }
 
-/* ---- client.c */
+/* ---- The proxy state of a connection (client.c). */
 /* Returns the connection's proxy state, creating it on first use. */
 struct proxy_client *proxy__client(struct conn *c);
 void proxy__wake(void *client); /* Schedules the client for the next event-loop iteration. */
 
-/* ---- job.c */
+/* ---- The queue of forwarded requests (job.c). */
 struct proxy_job *job__new(struct conn *c, uint32_t flags, job_merge *merge);
 /* Adds a fragment. This invalidates pointers to the job's other fragments. */
 struct fragment *job__add(struct proxy_job *j, uint16_t slot);
@@ -160,7 +163,7 @@ void fragment__answered(struct fragment *f);
 void fragment__not_delivered(struct fragment *f);
 void fragment__outcome_unknown(struct fragment *f);
 
-/* ---- upstream.c */
+/* ---- A client's connections to other nodes (upstream.c). */
 struct upstream *upstream__find(const struct proxy_client *p, struct topo_id id);
 void upstream__send(struct fragment *f); /* Sends the fragment to f->node. */
 void upstream__connected(struct upstream *u, const struct bus_bulk *bulk);
@@ -168,13 +171,13 @@ void upstreams__poll(struct proxy_client *p);
 void upstreams__flush(struct proxy_client *p);
 void upstreams__cron(struct proxy_client *p);
 
-/* ---- dial.c */
+/* ---- Getting a socket for an upstream (dial.c). */
 void dial__start(struct upstream *u);
 void dial__listen(struct worker *w, bool on);
 bool dial__pending(const struct worker *w);
 void dial__take(struct worker *w);
 
-/* ---- peer.c */
+/* ---- Serving requests that other nodes forward here (peer.c). */
 void peer__init(void);
 /* Opens a peer connection, taking over the socket of `bulk`. Returns true if it also took over
  * the TLS session. */
@@ -188,7 +191,7 @@ bool peer__admits(struct conn *c, const struct request *rq);
 /* Returns the layout: a checksum of which primary owns which slots. */
 uint64_t peer__layout(const struct slotmap *m);
 
-/* ---- route.c */
+/* ---- Deciding whether a request runs here or is forwarded (route.c). */
 /* Returns the slot of the request's keys, NO_SLOT or MANY_SLOTS. */
 uint16_t route__slot(struct worker *w, const struct request *rq);
 /* Returns true if CLUSTER SETSLOT has marked the slot to move key by key. */
@@ -201,25 +204,25 @@ bool route__has_other_groups(const struct worker *w);
 bool route__may_start(struct conn *c, const struct request *rq, bool overlaps);
 enum proxy_verdict route__refuse(struct conn *c, const struct request *rq, const char *error);
 
-/* ---- scope.c */
+/* ---- Choosing where the commands of an admin-port connection run (scope.c). */
 cmd_run_conn scope__run;
-/* Whether rq is served as in proxy mode because it comes from the admin port. */
+/* Returns true if rq is served as in proxy mode because it comes from the admin port. */
 bool scope__forwards(const struct conn *c, const struct request *rq);
 enum proxy_verdict scope__to_node(struct conn *c, const struct request *rq);
 
-/* ---- transaction.c */
+/* ---- Forwarding WATCH and EXEC (transaction.c). */
 enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq);
 enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq);
 void transaction__unwatch(struct conn *c);
 
-/* ---- scan.c */
+/* ---- SCAN over all primaries (scan.c). */
 enum proxy_verdict cluster_scan__route(struct conn *c, const struct request *rq);
 uint64_t cluster_scan__next(const struct proxy_job *j, uint64_t node_cursor);
 
-/* ---- foreign.c */
+/* ---- Leaving out keys that this node holds but does not own (foreign.c). */
 void foreign__run_dbsize(struct call *c);
 
-/* ---- split.c */
+/* ---- Splitting a multi-key command by slot (split.c). */
 /* Assigns element k of the reply to the fragment for `slot`, creating it if necessary, and
  * returns that fragment. */
 struct fragment *split__deal(struct proxy_job *j, uint32_t k, uint16_t slot);
@@ -228,7 +231,7 @@ void split__dealt(struct proxy_job *j);
 bool split__is_possible(const struct request *rq);
 void split__by_slot(struct conn *c, const struct request *rq);
 
-/* ---- replies.c */
+/* ---- Parsing and merging the replies of other nodes (replies.c). */
 #define MALFORMED_ERROR                                                                            \
     "-ERR Another node sent a reply of an unexpected form, so the outcome of this command is "     \
     "unknown. Check that the versions of the nodes work together"
@@ -241,7 +244,7 @@ struct bytes fragment__next_value(struct fragment *f);
 job_merge replies__first, replies__workspace, replies__sum, replies__by_key, replies__any,
     replies__all_true, replies__keys, replies__scan;
 
-/* ---- scatter.c */
+/* ---- Sending an engine's request to all primaries (scatter.c). */
 cmd_run_conn scatter__answer, scatter__answer_clock, scatter__answer_series;
 
 /* ---- Hooks that client.c registers. */

@@ -68,7 +68,7 @@ struct bytes fragment__next_value(struct fragment *f)
     return next_bytes(f, len > 0 ? (size_t)len : 0, 0);
 }
 
-/* ---- merging */
+/* ---- Merging the fragments' replies. */
 
 void replies__first(struct proxy_job *j, struct reply *r)
 {
@@ -155,7 +155,7 @@ void replies__all_true(struct proxy_job *j, struct reply *r)
     }
 }
 
-/* ---- lists of keys */
+/* ---- Merging replies that are lists of keys. */
 
 /* Returns true if a key of `slot` that node `id` reported should be listed. During an atomic
  * migration two nodes have the key, and only the owner's counts. With MIGRATE each key is on one

@@ -59,7 +59,7 @@ enum proxy_verdict route__refuse(struct conn *c, const struct request *rq, const
     return PROXY_TAKEN;
 }
 
-/* ---- the order of a pipeline */
+/* ---- Keeping the requests of a pipeline in order. */
 
 /* Returns true if a request for `slot` may start while the client's earlier jobs are in flight.
  * Requests on the same upstream still run in order. */
@@ -268,7 +268,7 @@ static bool is_served_here(struct conn *c, const struct request *rq)
     return false;
 }
 
-/* ---- definitions */
+/* ---- Commands that change definitions, such as users and indexes. */
 
 static bool admit_definition(struct conn *c, struct request *rq)
 {

@@ -26,7 +26,7 @@ static const struct engine *engine_of(uint32_t which)
     return *e;
 }
 
-/* ---- on each primary */
+/* ---- Answering a request, on each primary. */
 
 static void reply_parts(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
@@ -65,7 +65,7 @@ void scatter__answer_series(struct call *c)
     answer(c, SERIES);
 }
 
-/* ---- on the client's node */
+/* ---- Sending the request and collecting the answers, on the client's node. */
 
 /* Collects the shards' answers from one node's reply. There must be at least one, and none may
  * be empty, because each begins with a status byte. */

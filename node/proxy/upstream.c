@@ -66,7 +66,7 @@ static void upstream_close(struct upstream *u)
     mem_free(MEM_CONN, u, sizeof *u);
 }
 
-/* ---- sending */
+/* ---- Sending fragments. */
 
 static void update_session(struct upstream *u, const struct proxy_job *j, struct buf *out)
 {
@@ -113,7 +113,7 @@ void upstreams__flush(struct proxy_client *p)
         if (u->link != NULL && u->link->broken == NULL) flow_link_flush(u->link);
 }
 
-/* ---- receiving */
+/* ---- Receiving replies. */
 
 /* Returns the length of the next RESP value, not counting an aggregate's elements. A script
  * controls the text of a status, error or big number, so those may have any length. */
@@ -191,7 +191,7 @@ void upstreams__poll(struct proxy_client *p)
     }
 }
 
-/* ---- once a second */
+/* ---- Timeouts and redialing, checked once a second. */
 
 static bool is_hopeless(const struct upstream *u)
 {

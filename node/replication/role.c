@@ -11,7 +11,7 @@
 #include "node/replication/psync/follow.h"
 #include "shard/base/log.h"
 
-#define SOURCES_MAX 2u /* PSYNC and cluster replication. */
+#define SOURCES_MAX 2u /* One source for PSYNC and one for cluster replication. */
 
 static const struct role_source *_Atomic sources[SOURCES_MAX + 1]; /* NULL-terminated. */
 
@@ -39,7 +39,7 @@ void role_set_replica(bool replica)
     if (replica && !node_loading()) replication_wake(UINT64_MAX, WAKE_DEMOTED);
 }
 
-/* ---- refusals */
+/* ---- Refusing commands because of the node's role. */
 
 struct needs {
     bool writes, fresh_data, loaded_data;
@@ -100,7 +100,7 @@ const char *role_script_refusal(bool writes, bool fresh_data)
     return refusal((struct needs){.writes = writes, .fresh_data = fresh_data});
 }
 
-/* ---- sources */
+/* ---- Registering the replication sources, and queries across them. */
 
 void role_add_source(const struct role_source *source)
 {

@@ -21,7 +21,7 @@ call_step role_refuses_call;
 /* Returns the error for a script with these needs, or NULL if it may run. */
 const char *role_script_refusal(bool writes, bool fresh_data);
 
-/* ---- What each kind of replication reports. */
+/* ---- The state that each kind of replication reports through its role_source. */
 
 #define ROLE_HOST_BYTES 256
 enum role_link { ROLE_CONNECT, ROLE_CONNECTING, ROLE_SYNC, ROLE_CONNECTED };

@@ -42,7 +42,7 @@ static struct address address_of(const struct topo_node_info *info, struct clust
     return a;
 }
 
-/* ---- SENTINEL */
+/* ---- The SENTINEL command. */
 
 struct query {
     struct reply *reply;
@@ -220,7 +220,7 @@ static const struct directive rows[] = {
 const struct cmd_table sentinel_cmds = {.rows = commands, .count = COUNT_OF(commands)};
 CONFIG_SUBJECT(sentinel);
 
-/* ---- a failover */
+/* ---- Reacting to a failover. */
 
 struct sentinel {
     uint64_t map_version;

@@ -28,7 +28,7 @@ uint64_t journal_lsn(const struct journal *j)
     return journal__lsn(j);
 }
 
-/* ---- chunks */
+/* ---- Managing the chunks of memory that hold frames. */
 
 static void chunk_use(struct journal *j, struct journal__chunk *c, uint64_t lsn)
 {
@@ -137,7 +137,7 @@ void journal__chunks_written(struct journal *j)
     j->seal_at = j->chunk->data;
 }
 
-/* ---- frames */
+/* ---- Opening, closing and sealing frames. */
 
 static ptrdiff_t head_bytes(const struct journal *j)
 {
@@ -239,7 +239,7 @@ void journal__append_closed(struct journal *j)
     frame_close(j, FRAME_LAST | FRAME_CLOSED);
 }
 
-/* ---- records */
+/* ---- Appending records. */
 
 /* Notes that a record with a txid begins at `lsn`, in the open frame. The transaction covers the
  * record's whole group, which may have begun in an earlier frame. */
@@ -354,7 +354,7 @@ void journal_group_end(struct journal *j)
     if (unlikely(j->chained)) frame_close(j, FRAME_LAST);
 }
 
-/* ---- reservation */
+/* ---- Reserving memory before an append. */
 
 static COLD enum rc reserve_slow(struct journal *j, size_t body_bytes)
 {

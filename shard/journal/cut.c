@@ -1,6 +1,6 @@
-/* shard/journal/cut.c: computes the greatest cut (see cut.h). It drops each transaction that
- * lacks a part, along with everything after it in the logs that do have a part, until nothing
- * changes.
+/* shard/journal/cut.c: computes the greatest cut (see cut.h), on the caller's thread. A part is
+ * one log's share of a cross-shard transaction. The code drops each transaction that lacks a
+ * part, along with everything after it in the logs that do have a part, until nothing changes.
  *
  * Dropping a part makes its transaction incomplete in turn, so the work is a queue. Each
  * transaction is queued at most once, and each part is visited at most once as its log's end

@@ -34,7 +34,7 @@ enum outcome {
     WRITE_STOPPED, /* The disk is full, or the log has failed permanently. */
 };
 
-/* ---- faults */
+/* ---- Handling a full or failing disk. */
 
 void journal__refuse(struct journal *j, enum rc rc)
 {
@@ -59,7 +59,7 @@ void journal__resume(struct journal *j)
     if (j->events.on_refuse != NULL) j->events.on_refuse(j->events.ctx, false, RC_OK);
 }
 
-/* ---- full segments */
+/* ---- Retiring and closing full segments. */
 
 static void on_closed(struct io_op *op, int32_t result)
 {
@@ -105,7 +105,7 @@ static void close_synced(struct journal *j)
     }
 }
 
-/* ---- syncing */
+/* ---- Syncing written data. */
 
 /* Records that the bytes below `lsn` are on disk, and with them the complete chains of frames up
  * to `frames`. */

@@ -9,7 +9,7 @@
 
 #define READ_BYTES (32u * BLOCK_BYTES)
 
-/* ---- generations */
+/* ---- Describing the WAL's generations to a reader. */
 
 uint32_t journal_identity(const struct journal_set *set)
 {
@@ -63,7 +63,7 @@ void journal_generation_from(struct journal_set *set, uint32_t number, struct lo
     journal__unlock(set);
 }
 
-/* ---- frames */
+/* ---- Reading frames. */
 
 struct log_follower {
     struct journal_set *set;
@@ -189,7 +189,7 @@ enum rc log_follower_next(struct log_follower *f, uint64_t until, struct bytes *
     return RC_OK;
 }
 
-/* ---- holds */
+/* ---- Holds, which keep WAL files from being deleted. */
 
 void journal_hold(struct journal_set *set, const struct log_hold *holds, size_t count)
 {

@@ -33,7 +33,7 @@ static void on_tick(struct timer *t)
     journal__sync(j, j->written);
 }
 
-/* ---- opening */
+/* ---- Opening a log. */
 
 static void free_segments(struct journal__segment *s)
 {
@@ -206,7 +206,7 @@ void journal_stats_read(const struct journal *j, struct journal_stats *out)
     };
 }
 
-/* ---- closing */
+/* ---- Closing a log. */
 
 bool journal__is_busy(const struct journal *j)
 {

@@ -52,10 +52,10 @@ struct journal_opts {
  * runs. */
 struct journal_set;
 
-/* Locks the directory, reads the manifest, validates all logs (checksums, chain, stamps) and
- * computes the cut to replay to. RC_LOCKED: another process holds the lock. RC_CORRUPT: a log is
- * damaged, and *why names the file, the offset and the repair command. A torn tail is cut off,
- * with a warning that gives its size. */
+/* Locks the directory, reads the manifest, validates all logs (checksums, their chain, and the
+ * stamp that ends each block) and computes the cut to replay to. RC_LOCKED: another process
+ * holds the lock. RC_CORRUPT: a log is damaged, and *why names the file, the offset and the
+ * repair command. A torn tail is cut off, with a warning that gives its size. */
 MUST_CHECK enum rc journal_set_open(const struct journal_opts *opts, struct io *io,
                                     struct journal_set **out, struct buf *why);
 /* Returns the number of logs in the directory's last generation, or 0 if there is no readable
@@ -66,9 +66,10 @@ void journal_set_close(struct journal_set *set);
 
 /* A decoded WAL record. */
 struct journal_unit {
-    uint64_t lsn;             /* LSN of the frame in which the record begins. */
-    uint64_t txid;            /* 0 unless the record belongs to a cross-shard transaction. */
-    uint64_t shards_mask;     /* With a txid: the logs that hold a part of the transaction. */
+    uint64_t lsn;  /* LSN of the frame in which the record begins. */
+    uint64_t txid; /* 0 unless the record belongs to a cross-shard transaction. */
+    /* With a txid: bit mask of the logs that hold records of the transaction. */
+    uint64_t shards_mask;
     const struct bytes *args; /* Borrowed for the duration of the callback. */
     uint32_t argc;
     uint32_t opcode;

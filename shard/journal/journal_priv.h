@@ -79,9 +79,11 @@ struct journal_set {
     /* The generations retained before the checkpoint (history.c). May be empty. */
     struct journal__manifest history;
     /* The mutex also guards these fields and changes of `history`. */
-    struct buf holds, leases; /* Arrays of holds (follow.h) and of leases (ship.h). */
+    /* Arrays of the holds (follow.h) and leases (ship.h) that keep WAL files from being deleted. */
+    struct buf holds, leases;
     atomic_bool awaits_holds;
-    uint32_t resumed_at; /* Before this generation, data changed while the WAL was off. */
+    /* Data changed while the WAL was off just before the generation with this number. */
+    uint32_t resumed_at;
 };
 void journal__lock(struct journal_set *set);
 void journal__unlock(struct journal_set *set);
@@ -165,7 +167,8 @@ MUST_CHECK enum rc journal__sync_dir(struct io *io, const char *dir, struct buf 
  * file begins if that is earlier. */
 uint64_t journal__file_end(const struct journal__log *log, uint32_t k);
 
-/* ---- Reading one log as a byte stream across its files, without the block stamps (reader.c). */
+/* ---- Reading one log as a byte stream across its files, without the 4-byte stamp that ends
+ * each block (reader.c). */
 struct journal__reader {
     struct io *io;
     const char *dir;

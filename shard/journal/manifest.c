@@ -114,7 +114,7 @@ void journal__manifest_format(const struct journal__manifest *m, struct buf *out
     add_hex(out, "node", m->node_id, sizeof m->node_id);
     for (uint32_t i = 0; i < m->count; i++) {
         const struct journal__generation *g = &m->generations[i];
-        assert(g->ended == (i + 1 < m->count)); /* Exactly the last generation is open. */
+        assert(g->ended == (i + 1 < m->count)); /* The last generation is open, and no other one. */
         buf_addf(out, "generation %" PRIu32 " epoch %" PRIu64 " logs %u%s%s\n", g->number, g->epoch,
                  g->logs, g->checkpoint ? " checkpoint" : "", g->encrypted ? " encrypted" : "");
         for (uint32_t l = 0; l < g->logs; l++) {
@@ -255,7 +255,7 @@ enum rc journal__manifest_parse(struct bytes text, struct journal__manifest *m)
                                                                                 : RC_CORRUPT;
 }
 
-/* ---- the file */
+/* ---- Reading and replacing the manifest file. */
 
 static enum rc read_all(struct io *io, int fd, const char *path, struct buf *out, struct buf *why)
 {

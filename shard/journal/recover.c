@@ -14,7 +14,8 @@
 #define WHERE_BYTES (JOURNAL_PATH_MAX + 64)
 #define WATCH_STEP_BYTES (1u << 20)
 
-struct tally { /* The transaction parts found in one generation. */
+/* The parts (one log's share of a cross-shard transaction) found in one generation. */
+struct tally {
     struct journal_part *parts;
     size_t count, cap;
     uint64_t txid; /* The largest txid seen. */
@@ -57,7 +58,7 @@ static bool note_part(void *ctx, const struct journal_unit_raw *raw,
     return true;
 }
 
-/* ---- file headers */
+/* ---- Validating the headers of the segment files. */
 
 static bool is_whole_of(const struct journal_file_head *h, const struct journal__generation *g,
                         uint32_t log_index, uint64_t lsn)
@@ -160,7 +161,7 @@ static enum rc check_files(struct journal_set *set, const struct journal__genera
     return rc;
 }
 
-/* ---- one log */
+/* ---- Verifying the frames of one log. */
 
 static enum rc refuse(struct journal_set *set, const struct journal__walk *w, const char *what,
                       const char *proof, struct buf *why)
@@ -304,7 +305,7 @@ static enum rc recover_log(struct journal_set *set, struct journal__generation *
     return rc;
 }
 
-/* ---- one generation, then all */
+/* ---- Recovering one generation, and then all of them. */
 
 static void warn_dropped(const struct journal__generation *g, uint32_t log_index, uint64_t from,
                          uint64_t to)

@@ -109,7 +109,7 @@ static void start_step(struct journal *j)
     case STEP_NONE:
         break;
     }
-    assert(false); /* no step to start */
+    assert(false); /* There is no step to start. */
 }
 
 /* Returns the size of the next segment. At first a node's logs share the space of one full

@@ -168,7 +168,7 @@ void journal_set_forget(struct journal_set *set)
         journal__manifest_drop(&set->manifest, set->manifest.count - 1);
 }
 
-/* ---- the next generation */
+/* ---- Ending the old generation and beginning the next. */
 
 static bool may_continue(const struct journal_set *set)
 {
@@ -214,7 +214,7 @@ static enum rc sync_file(struct journal_set *set, const struct journal__generati
         (struct journal__name){.generation = g->number, .log = log_index, .lsn = lsn});
     int fd = set->io->ops->file_open(set->io, path, O_RDWR, 0);
     if (fd < 0) return journal__error(why, fd, "cannot open", path);
-    /* Include the stamp that may follow the last byte. */
+    /* Include the block's 4-byte stamp, which may follow the last byte. */
     int64_t err = write_again(set->io, fd, journal_file_offset(from),
                               journal_file_offset(to - lsn - 1) + 1 + sizeof(uint32_t));
     if (err == 0) err = set->io->ops->file_sync(set->io, fd);

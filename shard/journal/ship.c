@@ -10,7 +10,7 @@
 
 #define LEASES_MAX 32u
 
-/* ---- leases */
+/* ---- Leases, which keep checkpoints from deleting files that a backup needs. */
 
 struct lease {
     uint64_t token;
@@ -67,7 +67,7 @@ bool journal_lease(struct journal_set *set, uint64_t token, uint32_t seconds,
     return kept < LEASES_MAX;
 }
 
-/* ---- reading */
+/* ---- Describing the WAL and reading its frames, on the node. */
 
 void journal_outline(struct journal_set *set, struct buf *manifest_out, struct buf *history_out)
 {
@@ -111,7 +111,7 @@ int64_t journal_newest_us(const struct journal *j)
     return j->hlc_us;
 }
 
-/* ---- the receiver */
+/* ---- Verifying frames and building segments, on the receiver's side. */
 
 bool journal_ranges(struct bytes manifest, struct buf *ranges_out, struct log_facts *out)
 {

@@ -89,7 +89,7 @@ static void unlock(struct journal_track *t)
     assert(err == 0);
 }
 
-/* ---- lock-free */
+/* ---- Operations that take no mutex. */
 
 void journal_track_watch(struct journal_track *t, uint64_t logs, uint32_t shard)
 {
@@ -117,7 +117,7 @@ static uint64_t publish(struct journal_track *t, uint32_t log, uint64_t cut)
     return atomic_exchange_explicit(&p->watchers, 0, memory_order_seq_cst);
 }
 
-/* ---- transactions */
+/* ---- The hash table of cross-shard transactions. */
 
 static uint32_t tx_home(const struct journal_track *t, uint64_t txid)
 {
@@ -192,7 +192,7 @@ static bool add_part(struct journal_track *t, const struct journal_part *p)
     return true;
 }
 
-/* ---- the cut */
+/* ---- Advancing the cut. */
 
 static void forget_all(struct journal_track *t)
 {
@@ -291,7 +291,7 @@ static uint64_t report(struct journal_track *t, uint32_t log, uint64_t end,
     return publish_risen(t, log, before);
 }
 
-/* ---- the tail of one log */
+/* ---- The tail: one log's tracking state, private to its shard's thread. */
 
 void journal_tail_open(struct journal_tail *t, struct journal_track *track, uint32_t log,
                        uint64_t lsn)

@@ -14,7 +14,8 @@
 
 #define WRITE_BLOCKS_MAX 256u /* Most blocks in one write. */
 #define WRITE_LOG_BYTES_MAX (WRITE_BLOCKS_MAX * BLOCK_LOG_BYTES)
-/* Each block takes two iovecs, data and stamp, and more where a chunk boundary splits the data. */
+/* Each block takes two iovecs, one for its data and one for the 4-byte stamp that ends it, and
+ * more where a chunk boundary splits the data. */
 #define WRITE_IOVECS_MAX 640u
 
 /* A buffer of consecutive frames. No frame spans two chunks. */
@@ -91,10 +92,11 @@ struct journal {
     bool background;
     /* This shard's checkpoint log, while a checkpoint is being written. */
     const struct journal *beside;
-    bool refusing, failed; /* `failed` is permanent. */
+    /* `refusing`: the log takes no writes now. `failed`: that is permanent. */
+    bool refusing, failed;
     enum rc refuse_rc;
 
-    /* Writing (flush.c). */
+    /* The following fields track the writes to the file (flush.c). */
     struct journal__segment *current;
     /* End of the data written, and end of the last complete chain of frames in it. */
     uint64_t written, written_frames;
@@ -115,7 +117,7 @@ struct journal {
      * previous write. */
     uint8_t *image;
 
-    /* Syncing. */
+    /* The following fields track the syncs. */
     /* Segments that are full but not yet synced, oldest first. */
     struct journal__segment *retired, **retired_tail;
     struct io_op sync_op;
@@ -125,7 +127,7 @@ struct journal {
     uint64_t synced_bytes; /* End of the bytes on disk; ≥ synced. */
     uint64_t sync_goal, sync_target, sync_target_frames, sync_started_ns;
 
-    /* Preparing segments (segment.c). */
+    /* The following fields track the preparation of segments (segment.c). */
     struct journal__segment *ready, **ready_tail;
     uint32_t ready_count;
     struct journal__segment *making;
@@ -148,7 +150,7 @@ struct journal {
 
 uint64_t journal__lsn(const struct journal *j);
 
-/* ---- Defined in append.c. */
+/* ---- Packing records into frames in memory (append.c). */
 void journal__chunks_init(struct journal *j, uint64_t lsn, uint32_t crc);
 void journal__chunks_free(struct journal *j);
 /* Recycles the chunks that hold only data below `written`. */
@@ -166,7 +168,7 @@ bool journal__overflows(const struct journal *j);
 void journal__seal(struct journal *j, int64_t wall_us);
 void journal__append_closed(struct journal *j);
 
-/* ---- Defined in flush.c. */
+/* ---- Writing and syncing (flush.c). */
 /* Starts a write if sealed data is waiting and no write is in flight. */
 void journal__flush(struct journal *j);
 void journal__sync(struct journal *j, uint64_t goal);
@@ -176,7 +178,7 @@ void journal__refuse(struct journal *j, enum rc rc);
 void journal__write_again(struct journal *j); /* Retries a stalled write. */
 void journal__resume(struct journal *j);      /* Accepts writes again if nothing is stalled. */
 
-/* ---- Defined in segment.c. */
+/* ---- Preparing segment files (segment.c). */
 void journal__prepare(struct journal *j); /* Starts the next preparation step, if one is needed. */
 void journal__prepare_again(struct journal *j); /* Retries a stalled preparation step. */
 /* Returns the LSN up to which segments are ready to be written. */

@@ -83,7 +83,7 @@ enum rc import__check_keys(struct import_check *c, const char *path, uint64_t *e
     return rc;
 }
 
-/* ---- commands */
+/* ---- Validating the commands of an append-only file. */
 
 static void tell_cut(const struct import_file *f, uint64_t end, uint64_t size, bool in_multi)
 {

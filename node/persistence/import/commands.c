@@ -16,7 +16,7 @@
 #define SLICE_NS UINT64_C(1000000)
 #define SLICE_COMMANDS 64u
 
-/* ---- reading */
+/* ---- Reading commands from the file. */
 
 /* Skips Redis 7's annotation lines, such as "#TS:…". */
 static enum rc skip_notes(struct rdb_in *in)
@@ -132,7 +132,7 @@ bool import__can_run(struct rdb_in *in, uint64_t at, const struct resp_request *
     return true;
 }
 
-/* ---- running */
+/* ---- Running the commands, on worker 0. */
 
 struct replay {
     struct worker *worker;

@@ -9,7 +9,7 @@
 
 #include "node/worker.h"
 
-/* ---- Called by ../load.c. */
+/* ---- The startup code in node/persistence/load.c calls these functions. */
 
 /* Discards the WAL if it holds an interrupted import. The main thread calls it after validation
  * and before replay. */

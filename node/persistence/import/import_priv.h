@@ -9,8 +9,8 @@
 
 #define IMPORT_PATH_MAX 600
 
-/* ---- mark.c, on the main thread. IMPORT_CUT means that an import was interrupted, so the WAL
- * holds only part of it. */
+/* ---- The file that records the state of the import (mark.c), on the main thread. IMPORT_CUT
+ * means that an import was interrupted, so the WAL holds only part of it. */
 enum import_state { IMPORT_NEVER, IMPORT_CUT, IMPORT_DONE };
 enum import_state import__state(struct io *io);
 /* Records that an import has begun. A startup that finds it unfinished starts it again. */
@@ -19,9 +19,9 @@ MUST_CHECK enum rc import__begin(struct io *io, struct buf *why);
  * workers must have finished. */
 MUST_CHECK enum rc import__end(struct io *io, struct buf *why);
 
-/* ---- plan.c, on the main thread. import__look() finds the files and validates them without
- * changing anything. *found_out is false if there are none. It returns RC_CLOSED if `watch`
- * stopped it; for other errors *why gives file, offset and reason. */
+/* ---- Finding the files to import (plan.c), on the main thread. import__look() finds and
+ * validates them without changing anything. *found_out is false if there are none. It returns
+ * RC_CLOSED if `watch` stopped it; for other errors *why gives file, offset and reason. */
 /* A progress callback. Returning false stops the validation. */
 typedef bool import_watch(void *ctx, uint64_t done, uint64_t total);
 MUST_CHECK enum rc import__look(struct io *io, import_watch *watch, void *ctx, bool *found_out,
@@ -31,12 +31,12 @@ uint64_t import__bytes(void); /* Returns the number of bytes to import. */
  * ignores. */
 void import__pass_over(void);
 
-/* ---- keys.c and commands.c. Each worker builds its own keys; then worker 0 runs all commands.
- * Both return RC_CLOSED on shutdown. */
+/* ---- Loading the data (keys.c, commands.c). Each worker builds its own keys; then worker 0
+ * runs all commands. Both functions return RC_CLOSED on shutdown. */
 MUST_CHECK enum rc import__keys(struct worker *w, struct buf *why);
 MUST_CHECK enum rc import__commands(struct worker *w, struct buf *why);
 
-/* ---- file.c, on any thread. */
+/* ---- The buffered file reader (file.c), for any thread. */
 
 struct import_file {
     struct dump_file dump;

@@ -78,7 +78,7 @@ enum rc import__begin(struct io *io, struct buf *why)
     return node.journal_set == NULL ? RC_OK : mark(io, "begun", why);
 }
 
-/* ---- finishing */
+/* ---- Syncing the WAL and marking the import as done. */
 
 struct sync {
     struct io *io;

@@ -21,7 +21,7 @@ static void say(const char *what, enum rc rc, struct buf *why)
                 why->len > 0 ? (const char *)why->data : rc_text(rc));
 }
 
-/* ---- on the main thread */
+/* ---- Driving the import, on the main thread. */
 
 /* The WAL has a checkpoint, so the node has had data of its own, even if it is empty now. */
 static bool had_data;
@@ -89,7 +89,7 @@ bool import_run(struct io *io, const sigset_t *signals)
     return true;
 }
 
-/* ---- on each worker */
+/* ---- Each worker's share of the import. */
 
 /* Returns true if this worker's records have reached the kernel, or the disk if the fsync policy
  * requires it. */

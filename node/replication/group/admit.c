@@ -1,6 +1,6 @@
 /* node/replication/group/admit.c: decides, on the client's worker, which data requests a group
- * member accepts. A primary goes by its orders. A replica goes by what the client has allowed
- * with READONLY. */
+ * member accepts. A primary follows the control thread's orders (cluster/failover/orders.h). A
+ * replica accepts what the client has allowed with READONLY. */
 #include "node/cluster/group.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
@@ -52,7 +52,7 @@ void flow_postpone(struct conn *c)
     flow__retry(flow__worker(c->worker->index));
 }
 
-/* ---- a primary */
+/* ---- Admitting requests on a primary. */
 
 const char *flow__write_refusal(enum topo_mode level)
 {
@@ -103,7 +103,7 @@ bool flow__redirect_blocked(struct conn *c)
     return done;
 }
 
-/* ---- a replica */
+/* ---- Admitting requests on a replica. */
 
 static bool redirect(struct conn *c, const struct request *rq, uint16_t slot)
 {
@@ -147,7 +147,7 @@ static bool replica_admits(struct conn *c, const struct request *rq, const struc
     bool is_copy = flows.stream != 0 && !loading && !flows.leads;
     if (a->slot != JOURNAL_SLOT_ALL && (!c->session.readonly || writes || !is_copy))
         return redirect(c, rq, a->slot);
-    /* The slot map already shows the demotion, but the orders do not yet. */
+    /* The slot map already shows the demotion, but the control thread's orders do not yet. */
     if (a->writes && !role_is_replica()) {
         dispatch_refuse(c, rq, "READONLY You can't write against a read only replica.");
         return false;

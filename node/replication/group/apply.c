@@ -1,15 +1,16 @@
-/* node/replication/group/apply.c: applies the received flows on a replica. A record group that
- * affects one shard, which in a cluster is nearly every group, is applied by that shard's thread
- * in parallel with the others.
+/* node/replication/group/apply.c: applies the received flows (one replication stream per shard
+ * of the primary) on a replica. A record group that affects one shard, which in a cluster is
+ * nearly every group, is applied by that shard's thread in parallel with the others.
  *
- * The readers stop at any other group (FLUSHALL, an index definition, a script over several
- * slots). When all have reached it, worker 0 pauses the shards and applies it to all of them. */
+ * The shards stop reading at any other group (FLUSHALL, an index definition, a script over
+ * several slots). When all have reached it, worker 0 pauses the shards and applies it to all of
+ * them. */
 #include "node/replication/group/replica.h"
 #include "shard/base/log.h"
 #include "shard/exec/engines.h"
 
 #define SLICE_NS 500000u /* Time limit for applying in one event-loop iteration. */
-/* Groups in a batch. They are prefetched together, and the clock is read once per batch. */
+/* Record groups per batch. They are prefetched together, and the clock is read once per batch. */
 #define BATCH_GROUPS 32u
 #define BATCH_STRINGS 128u
 
@@ -41,7 +42,7 @@ static struct applier { /* The apply state of one shard. */
 static _Atomic uint32_t snapshots_left;
 static atomic_bool damaged;
 
-/* ---- blocks */
+/* ---- The queue of received blocks. */
 
 static void add_block(struct flow_inlet *in, enum flow_type type, struct buf bytes)
 {
@@ -104,7 +105,7 @@ static bool scan(const struct reader *r, size_t at, uint32_t flow, struct flow_g
                            out);
 }
 
-/* ---- records */
+/* ---- Applying single records. */
 
 static COLD void damage(const char *what, const struct buf *detail)
 {
@@ -196,7 +197,7 @@ static void pass_group(struct flow_worker *fw, uint32_t flow, const struct flow_
     fw->moved = true;
 }
 
-/* ---- groups that one shard applies alone */
+/* ---- Record groups that one shard applies alone. */
 
 static bool is_for_all(const struct reader *r, const struct flow_group *g)
 {
@@ -374,7 +375,7 @@ struct flow_ack flow__apply_ack(uint32_t flow)
     return ack;
 }
 
-/* ---- groups that worker 0 applies in a pause */
+/* ---- Record groups that worker 0 applies while the other workers are paused. */
 
 /* Runs `work` on every shard, as one cross-shard transaction in the local WAL. */
 static void on_all_shards(struct worker *w, void (*work)(struct flow_worker *fw, uint64_t arg),

@@ -28,16 +28,19 @@ struct flow_client {
     /* Output positions, counted like conn.out_begin. Output up to open_end may be sent. Output
      * up to wait_end has waited since wait_ms for `needs` to be committed. */
     uint64_t open_end, wait_end, wait_ms;
-    uint64_t term; /* The term (gate.c) in which the client's commands were admitted. */
+    /* The value of `term` in gate.c when the client's commands were admitted. That counter rises
+     * whenever this node stops serving as primary. */
+    uint64_t term;
     enum topo_mode wait_level;
-    uint64_t needs[]; /* For each flow, the offset that must be committed. */
+    /* For each flow (one shard's replication stream), the offset that must be committed. */
+    uint64_t needs[];
 };
 struct flow_token {
     uint64_t group, history; /* `group` is the first bytes of the group's ID. */
     struct flow_position at;
 };
 
-/* ---- gate.c */
+/* ---- The commit wait and postponed requests (gate.c). */
 /* Returns the connection's replication state, creating it on first use. */
 struct flow_client *flow__client(struct conn *c);
 /* Makes the reply to the next request of `c` wait for the commit of `slot`, or of all slots with
@@ -50,14 +53,14 @@ static inline enum topo_mode flow__level(const struct flow_client *fc)
     return fc->durability > flows.orders.mode ? fc->durability : flows.orders.mode;
 }
 
-/* ---- admit.c */
+/* ---- Deciding which requests this member accepts (admit.c). */
 /* Returns the error for a write that cannot commit at this durability level, or NULL. */
 const char *flow__write_refusal(enum topo_mode level);
 /* Releases a client blocked on a key with MOVED or CLUSTERDOWN. Returns false if it is not
  * blocked. */
 bool flow__redirect_blocked(struct conn *c);
 
-/* ---- client_cmd.c */
+/* ---- The tokens of CLIENT TOKEN, which name a replication position (client_cmd.c). */
 bool flow__token_is_applied(const struct flow_token *t);
 
 #endif

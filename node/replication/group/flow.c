@@ -1,7 +1,7 @@
-/* node/replication/group/flow.c: connects group replication to the node. It receives orders and
- * connections from the control thread, and runs the pause in which worker 0 acts on them. On
- * every worker it taps the shard's effects into its flow and drives the replication steps of
- * each event-loop iteration. */
+/* node/replication/group/flow.c: connects group replication to the node. It receives orders
+ * (cluster/failover/orders.h) and connections from the control thread, and pauses the workers so
+ * that worker 0 can act on them. On every worker it feeds the shard's effects into its
+ * replication stream (its "flow") and drives the replication steps of each event-loop iteration. */
 #include "node/replication/group/flow.h"
 
 #include "node/cluster/cluster.h"
@@ -68,7 +68,7 @@ void flow__diverge(bool is_damaged)
     flow__ask_pause();
 }
 
-/* ---- on the control thread */
+/* ---- Functions that the control thread calls. */
 
 void flow_obey(const struct group_orders *orders)
 {
@@ -166,7 +166,7 @@ void flow__tap_shards(void)
     }
 }
 
-/* ---- the pause */
+/* ---- The work that worker 0 does while the other workers are paused. */
 
 static bool same_term(const struct group_orders *a, const struct group_orders *b)
 {
@@ -268,7 +268,7 @@ static void when_alone(struct worker *w, bool alone)
     flow__wake(UINT64_MAX);
 }
 
-/* ---- on each worker */
+/* ---- The hooks that each worker calls. */
 
 static void take_arrivals(struct flow_worker *fw)
 {

@@ -9,7 +9,7 @@
 #include "cluster/failover/orders.h"
 #include "node/worker.h"
 
-/* ---- Called by the control thread; see cluster/failover/orders.h. */
+/* ---- The control thread calls these functions; cluster/failover/orders.h describes the orders. */
 void flow_obey(const struct group_orders *orders);
 void flow_set_lease(uint64_t until_ms);
 void flow_report(struct group_report *out);
@@ -47,7 +47,7 @@ size_t flow_gate(struct conn *c, size_t ready);
  * one is in progress. */
 uint64_t flow_copies(bool *copying_out);
 
-/* ---- For the ticks of change capture (node/cdc/ticker.h). */
+/* ---- Functions for change data capture, which logs position markers (node/cdc/ticker.h). */
 
 /* Returns a number that identifies this node's current tenure as primary, or 0 if it is not the
  * primary. Any thread may call it. */

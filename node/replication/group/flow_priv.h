@@ -20,10 +20,12 @@
 struct flow_node {
     /* For each slot, the offset of its last change. The slot's shard writes it. */
     _Alignas(64) uint64_t slot_offset[SLOT_COUNT];
-    struct group_orders orders; /* The orders in effect. Serial 0 means none yet. */
+    /* The control thread's instructions (cluster/failover/orders.h) that are in effect. Serial 0
+     * means none yet. */
+    struct group_orders orders;
     /* The stream that this node's data follows or produces, or 0. */
     uint64_t stream, history;
-    uint32_t count; /* Number of flows in the stream. */
+    uint32_t count; /* Number of flows in the stream: one per shard of the primary. */
     /* For each flow, a bit mask of the local shards that hold its slots. */
     uint64_t readers[SHARDS_MAX];
     bool leads;    /* This node produces the stream, as its primary. */
@@ -46,8 +48,9 @@ struct flow_worker {
     struct timer tick, retry;
     /* When `tick` was last armed, by group_clock_ms(). The control thread reads it. */
     uint64_t ticked_ms;
-    uint64_t stop_ms;        /* During shutdown, the deadline of the wait for replicas. */
-    _Atomic uint64_t obeyed; /* Serial of the orders that this worker has adopted. */
+    uint64_t stop_ms; /* During shutdown, the deadline of the wait for replicas. */
+    /* Serial number of the control thread's orders that this worker has adopted. */
+    _Atomic uint64_t obeyed;
     /* The applied offset of each flow that this shard reads. On a primary, a shard has only its
      * own flow. */
     uint64_t applied[SHARDS_MAX];
@@ -87,7 +90,7 @@ static inline bool flow__is_wide(uint8_t engine, uint32_t opcode, uint16_t slot)
            (opcode >= OP_FUNCTION_LOAD && opcode <= OP_FUNCTION_FLUSH);
 }
 
-/* ---- flow.c */
+/* ---- Waking and pausing the workers, and other node-wide operations (flow.c). */
 /* Makes the workers in the mask run an iteration. Any thread may call it. */
 void flow__wake(uint64_t workers);
 /* Requests a pause, in which the …_paused() functions run. Any thread may call it. */
@@ -105,7 +108,7 @@ void flow__diverge(bool damaged);
 /* Opens connections to the primary for a range of flows. Call it on worker 0. */
 void flow__dial(uint32_t first_flow, uint32_t end_flow, uint64_t attempt);
 
-/* ---- position.c */
+/* ---- This node's position in the replication stream (position.c). */
 /* Notes that the record ending at `offset` of `flow` has changed this shard. */
 static inline void flow__note(struct flow_worker *fw, uint32_t flow, const struct journal_head *h,
                               uint64_t offset)
@@ -128,12 +131,12 @@ void flow__on_replay(struct shard *s, const struct journal_unit *u);
 /* Adopts the position found during replay. It is called once, in a pause. */
 void flow__recover(void);
 
-/* ---- fsync.c */
+/* ---- Tracking which offsets are on this node's disk (fsync.c). */
 /* Advances the sync state. Returns true if fw->durable advanced. */
 bool flow__fsync_step(struct flow_worker *fw);
 void flow__want_fsync(uint32_t flow, uint64_t offset);
 
-/* ---- gate.c */
+/* ---- Clients whose replies are in a commit wait (gate.c). */
 bool flow__has_lease(void);
 /* Makes the workers check their waiting clients again. Any thread may call it. */
 void flow__wake_clients(void);
@@ -146,7 +149,7 @@ void flow__clients_pass(struct worker *w);
 bool flow__clients_wait(const struct worker *w);
 void flow__client_closed(struct conn *c);
 
-/* ---- report.c */
+/* ---- Reports for the control thread, ROLE, WAIT and INFO (report.c). */
 void flow__report_open(void);
 
 #endif

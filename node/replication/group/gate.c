@@ -36,7 +36,7 @@ void flow_set_lease(uint64_t until_ms)
     flow__wake_clients();
 }
 
-/* ---- clients */
+/* ---- The replication state of each client. */
 
 static size_t client_bytes(void)
 {
@@ -97,7 +97,7 @@ void flow__hold_request(struct conn *c)
     begin_wait(fc);
 }
 
-/* ---- the commit wait */
+/* ---- Holding replies back until their writes are committed. */
 
 void flow__gate_reply(struct conn *c, uint16_t slot)
 {

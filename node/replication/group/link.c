@@ -6,7 +6,8 @@
 
 #include "shard/rt/tls.h"
 
-#define IN_BYTES_MAX (64u << 20) /* Far more than arrives between two event-loop iterations. */
+/* The limit on buffered input, far more than arrives between two event-loop iterations. */
+#define IN_BYTES_MAX (64u << 20)
 /* Time limit of one send. A replica that stops reading must not block checkpoints forever. */
 #define SEND_MS_MAX 60000u
 

@@ -1,6 +1,6 @@
 /* node/replication/group/primary.c: the primary's list of replicas, their handshakes and their
- * acknowledgements. Membership and plans change on worker 0 in a pause. Each worker reads the
- * links of its own flow. */
+ * acknowledgements. Worker 0 changes the list and the resync plans while the other workers are
+ * paused. Each worker reads the links of its own flow (its shard's replication stream). */
 #include "node/replication/group/primary.h"
 
 #include "node/persistence/dump.h"
@@ -16,10 +16,9 @@ struct flow_primary flow_primary;
 static uint64_t fork_slots[SLOT_COUNT];
 static struct flow_changes fork_point;
 
-/* ---- members */
+/* ---- Keeping the list of replicas in line with the control thread's orders. */
 
-/* Starts a new session with a replica. Each lane's worker later closes the link of the old
- * session. */
+/* Starts a new session with a replica. Each worker later closes its link of the old session. */
 static void new_session(struct flow_feed *feed)
 {
     assert(workers_are_paused());
@@ -138,7 +137,7 @@ void flow__primary_obey(const struct group_orders *before)
         add_member(&o->replicas[i], begins && fork_point.at.stream != 0);
 }
 
-/* ---- plans */
+/* ---- Planning a replica's resync and starting its snapshot. */
 
 static bool asks(const struct flow_feed *feed)
 {
@@ -227,9 +226,9 @@ static void no_snapshot(enum rc rc)
 
 static const struct saving snapshot = {.begin = begin_snapshot, .failed = no_snapshot};
 
-/* ---- links */
+/* ---- The links to the replicas and their messages. */
 
-/* Closes a lane's link. If `why` is NULL, no reason is logged or sent. */
+/* Closes the link of one flow to one replica. If `why` is NULL, no reason is logged or sent. */
 void flow__lane_drop(struct flow_worker *fw, struct flow_feed *feed, const char *why)
 {
     assert(worker_is_self(fw->worker));

@@ -45,15 +45,16 @@ struct flow_feed {
 struct flow_source { /* The sending state of one flow. */
     _Alignas(64) struct byte_window backlog;
     struct snap_effects walk;
-    /* The lane that gets the snapshot. NULL while `walks` means that it was cancelled. */
+    /* The lane that gets the snapshot. If it is NULL while `walks` is set, the snapshot was
+     * cancelled. */
     struct flow_lane *walk_for;
     bool walks;
     uint64_t walked_ns; /* Start of the iteration in which the snapshot last ran a slice. */
     /* The shard's command count, and when the snapshot last saw it change. */
     uint64_t commands, commands_ns;
     uint64_t backlog_bytes; /* Other workers read this with stat_get(). */
-    /* The offset that every awaited replica has applied, and the offset that they and this node
-     * have on disk. */
+    /* The offset that all replicas for which commits wait have applied, and the offset that they
+     * and this node have on disk. */
     _Alignas(64) _Atomic uint64_t committed, committed_durable;
 };
 extern struct flow_primary {
@@ -62,8 +63,8 @@ extern struct flow_primary {
     uint32_t feeds_count;
 } flow_primary;
 
-/* ---- primary.c: members and handshakes */
-/* Applies new orders. Call it in a pause. */
+/* ---- The list of replicas and their handshakes (primary.c). */
+/* Applies new orders from the control thread. Call it while the workers are paused. */
 void flow__primary_obey(const struct group_orders *before);
 void flow__primary_paused(void);
 void flow__primary_accept(struct flow_worker *fw, struct flow_link *link, struct topo_id from);
@@ -77,7 +78,7 @@ static inline bool flow__lane_streams(const struct flow_feed *feed, const struct
     return lane->link != NULL && lane->stage == LANE_STREAMS && lane->session == feed->session;
 }
 
-/* ---- send.c: snapshots, sending, commits */
+/* ---- Taking snapshots, sending data and computing what is committed (send.c). */
 /* Starts the snapshot of a repair or full sync. Call it in a pause. */
 void flow__snapshot_begin(struct flow_feed *feed, const struct flow_plan *plan);
 void flow__snapshot_cancel(uint32_t flow, struct flow_lane *lane);

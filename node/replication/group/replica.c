@@ -12,8 +12,8 @@
 #define RETRY_MS_MAX 800u
 /* Time limit for draining. Data not applied by then is left to the next resync. */
 #define DRAIN_MS 1000u
-/* How many pauses a copy waits for in-flight reads. Reads need two or three; other commands must
- * not delay the copy forever. */
+/* For how many pauses of the workers a repair or full sync waits for in-flight reads. Reads need
+ * two or three; other commands must not delay it forever. */
 #define READ_PAUSES_MAX 100u
 
 struct flow_replica flow_replica;
@@ -53,7 +53,7 @@ void flow__replica_fail(const char *why)
     flow__ask_pause();
 }
 
-/* ---- in a pause */
+/* ---- Changing the session's stage while the workers are paused. */
 
 /* Returns true if the copy must wait for in-flight reads. A copy begins by deleting keys, which
  * those reads would then miss. No new reads are admitted meanwhile. */
@@ -139,7 +139,7 @@ bool flow__replica_paused(bool leave)
     return flow_replica.stage == REPLICA_IDLE;
 }
 
-/* ---- links */
+/* ---- The links to the primary and their messages. */
 
 static void close_inlet(struct flow_inlet *in)
 {

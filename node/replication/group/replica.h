@@ -12,9 +12,10 @@
 enum replica_stage {
     REPLICA_IDLE,
     REPLICA_DIALS,
-    REPLICA_GREETS,  /* MSYNC was sent. */
-    REPLICA_ASKS,    /* HAVE was sent. */
-    REPLICA_PLANNED, /* The plan has arrived, and takes effect in the next pause. */
+    REPLICA_GREETS, /* MSYNC was sent. */
+    REPLICA_ASKS,   /* HAVE was sent. */
+    /* The resync plan has arrived, and takes effect when the workers are next paused. */
+    REPLICA_PLANNED,
     REPLICA_STREAMS,
     REPLICA_DRAINS, /* The links are closed, but received data is still being applied. */
 };
@@ -28,7 +29,8 @@ struct flow_inlet { /* The receiving state of one flow, owned by the worker that
     uint64_t received;  /* The offset queued so far. */
     bool snapshot_due;
     struct flow_ack told;
-    struct flow_pong pong; /* A PONG whose offset is not applied yet. Stamp 0 means none. */
+    /* A PONG whose offset is not applied yet. Its `stamp` is 0 if there is none. */
+    struct flow_pong pong;
     uint64_t ping_ms;
     /* Other workers use the fields below. */
     _Atomic uint64_t queued_bytes, snapshot_bytes, heard_ms;
@@ -49,7 +51,7 @@ static inline bool flow__copy_is_due(void)
     return flow_replica.stage == REPLICA_PLANNED && flow_replica.plan.kind != FLOW_CONTINUE;
 }
 
-/* ---- replica.c: the session with the primary */
+/* ---- The session with the primary (replica.c). */
 /* Advances the session in a pause, or ends it if `leave` is set. Returns true if no session is
  * active. */
 bool flow__replica_paused(bool leave);
@@ -60,7 +62,8 @@ void flow__replica_output(struct flow_worker *fw, bool durable_rose);
 void flow__replica_stop(struct flow_worker *fw);
 void flow__replica_fail(const char *why); /* Ends the session. Any worker may call it. */
 
-/* ---- apply.c: the queues */
+/* ---- The queues of received records (apply.c). "A pause" means that worker 0 has paused the
+ * other workers. */
 /* Starts applying according to flow_replica.plan. Call it in a pause. */
 void flow__apply_begin(struct worker *w);
 void flow__apply_clear(struct worker *w); /* Drops all data. Call it in a pause. */

@@ -29,7 +29,7 @@ static bool has_reached(const struct flow_feed *feed, const uint64_t *ends, bool
     return true;
 }
 
-/* ---- on the control thread */
+/* ---- The report for the failover state machine, built on the control thread. */
 
 static uint32_t lag_ms(struct flow_feed *feed)
 {

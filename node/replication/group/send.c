@@ -18,8 +18,9 @@
 /* Tuning of a snapshot that runs while clients are active. */
 #define ACTIVE_NS 2000000u /* Clients count as active for this long after a command. */
 #define SHORT_SLICE_US 10u
-#define SHORT_SEND_BYTES (16u << 10) /* Replaces SNAPSHOT_SEND_BYTES and SNAPSHOT_AHEAD_BYTES. */
-#define STARVED_NS 200000u           /* A snapshot that has waited this long gets a full slice. */
+/* Replaces SNAPSHOT_SEND_BYTES and SNAPSHOT_AHEAD_BYTES while clients are active. */
+#define SHORT_SEND_BYTES (16u << 10)
+#define STARVED_NS 200000u /* A snapshot that has waited this long gets a full slice. */
 
 static struct flow_source *source_of(const struct flow_worker *fw)
 {
@@ -153,7 +154,7 @@ static void walk(struct flow_source *source, uint32_t budget_us)
     flow__wake(1); /* Another replica may be waiting for a snapshot. */
 }
 
-/* ---- sending */
+/* ---- Sending the flow to the replicas. */
 
 static void put_range(struct flow_link *link, enum flow_type type, struct byte_window *from,
                       uint64_t *sent, uint64_t end)
@@ -265,7 +266,7 @@ bool flow__primary_output(struct flow_worker *fw, uint32_t budget_us)
     return may_walk(source);
 }
 
-/* ---- commits */
+/* ---- Computing how far the flow is committed. */
 
 void flow__commit(struct flow_worker *fw)
 {

@@ -22,7 +22,7 @@ uint32_t flow_slots_count(const struct flow_slots *s)
     return count;
 }
 
-/* ---- messages */
+/* ---- Encoding and validating messages. */
 
 static uint32_t checksum(const struct head *h, struct bytes body)
 {
@@ -109,7 +109,7 @@ enum rc flow_message_take(struct bytes *in, struct flow_message *out, const char
     return RC_OK;
 }
 
-/* ---- record groups */
+/* ---- Splitting a flow into record groups. */
 
 /* Slots are assigned in blocks: block b is in flow b % flows and on shard b % shards. A shard
  * therefore reads a flow if their numbers are equal modulo gcd(flows, shards). */

@@ -54,8 +54,8 @@ static void free_backlog(void)
     backlog_unlock();
 }
 
-/* Runs a slice of the link's job with the memory and string size limits lifted, because a
- * replica must hold whatever its primary holds. */
+/* Runs a slice of the job that the link to the primary has submitted. The memory and string size
+ * limits are lifted meanwhile, because a replica must hold whatever its primary holds. */
 static enum job_result run_job(struct worker *w)
 {
     enum shard_pressure pressure[SHARDS_MAX];

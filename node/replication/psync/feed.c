@@ -47,7 +47,7 @@ static struct { /* Guarded by the backlog lock. */
     uint64_t written, asked;
 } order;
 
-/* ---- into the backlog */
+/* ---- Adding the collected commands to the backlog. */
 
 static void add_writes(struct bytes b)
 {
@@ -149,7 +149,7 @@ static void feed_part_end(struct shard *s, const struct tx *tx)
     role_acknowledged(); /* A WAIT mark may be resolvable now. */
 }
 
-/* ---- from the shards */
+/* ---- Collecting the effects of the shards. */
 
 static bool is_muted(void)
 {
@@ -243,7 +243,7 @@ void feed_close(void)
     buf_free(&mine.out);
 }
 
-/* ---- from the node */
+/* ---- Node-wide operations on the stream. */
 
 static void feed_publish(bool sharded, struct bytes channel, struct bytes message)
 {

@@ -22,7 +22,7 @@ static pthread_cond_t job_over = PTHREAD_COND_INITIALIZER;
 static struct upstream *current;
 static _Atomic uint32_t threads;
 
-/* ---- jobs */
+/* ---- Passing the link thread's jobs to worker 0. */
 
 bool upstream_call(struct upstream *u, upstream_job *job, void *arg)
 {
@@ -69,7 +69,7 @@ void follow_notify(void)
     (void)pthread_cond_broadcast(&job_over);
 }
 
-/* ---- the link thread */
+/* ---- Starting and stopping the link thread, which talks to the primary. */
 
 static void *run_thread(void *arg)
 {
@@ -145,7 +145,7 @@ void follow_stop(void)
     log_notice("replication", "this node is a primary now");
 }
 
-/* ---- for clients */
+/* ---- The commands and reports that clients see. */
 
 bool follow_primary(struct role_primary *out)
 {

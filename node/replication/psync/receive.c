@@ -34,7 +34,7 @@ struct receiver {
     uint64_t keys;
 };
 
-/* ---- input */
+/* ---- Reading the snapshot from the socket. */
 
 /* Sends an empty line each second, which tells the primary that the load is still going on. It
  * also checks that the data still fits in memory. */
@@ -101,7 +101,7 @@ static bool close_payload(struct receiver *r)
     return ends || rdb_fail(&r->in, RC_CORRUPT, "it does not end as announced");
 }
 
-/* ---- keys */
+/* ---- Handing the keys to the shards. */
 
 static bool wait_for_shards(struct receiver *r, uint32_t batches_max)
 {
@@ -170,7 +170,7 @@ static bool take_all(struct receiver *r)
     }
 }
 
-/* ---- on worker 0 */
+/* ---- The jobs that run on worker 0. */
 
 static enum job_result begin(struct worker *w, struct upstream *u, void *arg)
 {

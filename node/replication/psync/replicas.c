@@ -216,7 +216,7 @@ void replicas_run_sync(struct call *c)
     role_acknowledged();
 }
 
-/* ---- sending */
+/* ---- Sending the snapshot and the stream to replicas. */
 
 static void send_some(struct replica *r)
 {
@@ -269,7 +269,7 @@ bool replicas_owed(const struct worker *w)
     return owed;
 }
 
-/* ---- once a second */
+/* ---- Timeouts and output limits, checked once a second. */
 
 /* Returns true if the replica exceeds client-output-buffer-limit. Lag within repl-backlog-size
  * never counts, since the backlog keeps those bytes anyway. Lag from a full sync does not count
@@ -319,7 +319,7 @@ void replicas_cron(struct worker *w)
     backlog_unlock();
 }
 
-/* ---- for role.h */
+/* ---- The callbacks of struct role_source (node/replication/role.h). */
 
 void replicas_each(role_visit *visit, void *ctx)
 {

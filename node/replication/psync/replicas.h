@@ -16,7 +16,7 @@ void replicas_forget(struct conn *c);
 /* Returns true if a replica of this worker has not been sent the whole stream. */
 bool replicas_owed(const struct worker *w);
 
-/* ---- The callbacks of struct role_source. */
+/* ---- The callbacks of struct role_source (node/replication/role.h). */
 void replicas_each(role_visit *visit, void *ctx);
 uint64_t replicas_offset(void);
 uint32_t replicas_count(const struct role_mark *mark, bool durable);

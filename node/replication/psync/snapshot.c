@@ -52,7 +52,7 @@ static struct replica *first_in(enum replica_state state)
     return r;
 }
 
-/* ---- on the shards */
+/* ---- Encoding keys, on the shards. */
 
 static bool wants(uint8_t db, const struct record *r)
 {
@@ -199,7 +199,7 @@ bool snapshot_begin(struct worker *w)
     return !wanted;
 }
 
-/* ---- on the replicas' workers */
+/* ---- Reading the snapshot, on the replicas' workers. */
 
 void snapshot_trim(void)
 {

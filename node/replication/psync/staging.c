@@ -179,7 +179,7 @@ void staging_open(struct worker *w)
     atomic_store(&needs_sweep, !is_in_place());
 }
 
-/* ---- all shards at once */
+/* ---- Operations on all shards at once, which worker 0 runs. */
 
 static bool has_keys(uint32_t db)
 {

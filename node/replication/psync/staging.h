@@ -27,7 +27,7 @@ struct staged_batch {
     size_t keys_done, bytes_done;
 };
 
-/* ---- On the link thread. */
+/* ---- These functions run on the thread that talks to the primary (upstream.h). */
 /* Records in the data directory that the staging databases are in use. Call it before a load.
  * Returns false with errno set. */
 MUST_CHECK bool staging_claim(void);
@@ -36,7 +36,7 @@ struct staged_batch *staging_batch_new(struct staging_load *load);
 /* Hands the batch to a shard, which frees it. */
 void staging_send(uint32_t shard, struct staged_batch *b);
 
-/* ---- On worker 0, with all shards paused. Errors are as in apply.h. */
+/* ---- Worker 0 calls these with all shards paused. Errors are as in apply.h. */
 enum rc staging_begin(struct worker *w);
 enum rc staging_drop_old(struct worker *w); /* Drops the old keys, indexes and functions. */
 enum rc staging_swap_in(struct worker *w);
@@ -45,7 +45,7 @@ void staging_abandon(void);
 bool staging_needs_sweep(void);
 void staging_sweep(struct worker *w);
 
-/* ---- On any worker. */
+/* ---- Any worker may call these functions. */
 void staging_open(struct worker *w);
 void staging_wake(struct worker *w); /* Schedules the batches that have arrived. */
 bool staging_owns(uint8_t db); /* Returns true if `db` is a staging database, not user data. */

@@ -43,7 +43,7 @@ struct stream_reader {
 static const struct resp_limits limits = {
     .multibulk_max = INT32_MAX, .bulk_max = INT64_MAX / 4, .authenticated = true};
 
-/* ---- on worker 0 */
+/* ---- Running the parsed commands, on worker 0. */
 
 static void prefetch(const struct step *steps, size_t count)
 {
@@ -106,7 +106,7 @@ static enum job_result run_steps(struct worker *w, struct upstream *u, void *arg
     return lost || r->done == count ? JOB_DONE : JOB_MORE;
 }
 
-/* ---- on the link thread */
+/* ---- Reading and parsing the stream, on the link thread. */
 
 static bool scan(struct stream_reader *r)
 {

@@ -110,7 +110,7 @@ bool translate_value(struct buf *out, struct bytes key, const struct record *r)
     return ok;
 }
 
-/* ---- values of engines */
+/* ---- Translating the effects on engines' values. */
 
 struct for_redis {
     struct engine_commands commands;
@@ -204,7 +204,7 @@ static bool add_hsetex(struct buf *out, const struct effect *e)
     return true;
 }
 
-/* ---- streams */
+/* ---- Translating the effects on streams. */
 
 void translate_trimmed(struct buf *out, const struct record *r, struct bytes ids, bool delref)
 {
@@ -391,7 +391,7 @@ static bool add_deletions(struct buf *out, const struct effect *e)
     return true;
 }
 
-/* ---- all effects */
+/* ---- Choosing the translation for each kind of effect. */
 
 static bool add_function(struct buf *out, const struct effect *e)
 {

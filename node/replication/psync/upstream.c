@@ -38,7 +38,7 @@ bool upstream_fail(struct upstream *u, const char *fmt, ...)
     return false;
 }
 
-/* ---- reading */
+/* ---- Reading from the primary. */
 
 bool upstream_receive(struct upstream *u)
 {
