@@ -77,6 +77,14 @@ static bool has_only_letters(struct bytes word)
     return true;
 }
 
+/* Tells whether the graph already uses the two words as a label and a property, in that order. */
+static bool is_label_and_property(const struct gargs *a, struct bytes first, struct bytes second)
+{
+    return graph_name_find(a->c->txn, GRAPH_LABELS, first) != GRAPH_NONE &&
+           graph_name_find(a->c->txn, GRAPH_KEYS, second) != GRAPH_NONE &&
+           graph_name_find(a->c->txn, GRAPH_LABELS, second) == GRAPH_NONE;
+}
+
 /* `name Label {json}` has the same shape as `Label property {json}`, which stores the JSON as a string. Spelling decides, as
  * docs/guides/graph.md tells: a label begins with a capital or a colon, and has no digits if it begins in lower case. */
 static bool begins_with_name(const struct gargs *a)
@@ -85,7 +93,9 @@ static bool begins_with_name(const struct gargs *a)
     struct bytes first = a->argv[a->at], second = a->argv[a->at + 1];
     bool has_json = is_json_at(a, a->at + 2);
     if (!has_json && a->at + 2 < a->argc) return false;
-    if (begins_upper(second) || (second.len > 0 && second.data[0] == ':')) return true;
+    if (second.len > 0 && second.data[0] == ':') return true;
+    if (has_json && is_label_and_property(a, first, second)) return false;
+    if (begins_upper(second)) return true;
     return has_json && !begins_upper(first) && !has_only_letters(first);
 }
 
