@@ -52,8 +52,8 @@ static double *login_bucket_of(const struct exchange *x)
 
 bool http__may_try_login(struct exchange *x)
 {
-    if (x->policy.rate_limit == 0 || x->who.kind != HTTP_PASSWORD || x->who.token[0] != 0)
-        return true;
+    bool may_be_a_guess = x->who.kind == HTTP_PASSWORD || x->who.kind == HTTP_SECRET;
+    if (x->policy.rate_limit == 0 || !may_be_a_guess || x->who.token[0] != 0) return true;
     if (charge(login_bucket_of(x), 0, BURST_MS, false)) return true;
     buf_addf(&x->headers, "Retry-After: 1\r\n");
     return http__refuse(x, 429,

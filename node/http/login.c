@@ -147,6 +147,18 @@ static bool read_credentials(struct exchange *x)
     return given.len == 0;
 }
 
+/* A wrong token may be a guess at console-auth-secret, so it counts as a failed login of the default user. */
+static enum http_admission admit(struct exchange *x)
+{
+    if (read_credentials(x)) return http__connect(x);
+    if (http_opts.secret[0] == 0) return HTTP_DENIED;
+    x->who = (struct http_credentials){.kind = HTTP_SECRET, .user = "default"};
+    bool may_try = http__may_try_login(x);
+    if (may_try) http__count_failed_login(x);
+    x->who = (struct http_credentials){.kind = HTTP_ANONYMOUS};
+    return may_try ? HTTP_DENIED : HTTP_UNAVAILABLE;
+}
+
 static bool accept_or_refuse(struct exchange *x, enum http_admission admission)
 {
     if (admission == HTTP_ADMITTED || admission == HTTP_UNAVAILABLE)
@@ -174,7 +186,7 @@ static bool accept_or_refuse(struct exchange *x, enum http_admission admission)
 
 bool http__log_in(struct exchange *x)
 {
-    return accept_or_refuse(x, read_credentials(x) ? http__connect(x) : HTTP_DENIED);
+    return accept_or_refuse(x, admit(x));
 }
 
 /* ---- /api/v1/session */
@@ -208,7 +220,7 @@ static void respond_user(struct exchange *x, bool with_token)
 
 void http__session_show(struct exchange *x)
 {
-    enum http_admission admission = read_credentials(x) ? http__connect(x) : HTTP_DENIED;
+    enum http_admission admission = admit(x);
     if (admission == HTTP_DENIED && x->who.kind == HTTP_PASSWORD) http__count_failed_login(x);
     if (admission == HTTP_ADMITTED)
         respond_user(x, false);

@@ -42,9 +42,13 @@ static bool may_operate(struct exchange *x)
     struct resp_value reply;
     LINK_ADD(&x->upstream, BYTES_LIT("BACKUP.STATE"), BYTES_LIT("0"));
     if (!http__reply(x, &reply)) return false;
+    if (reply.type == RESP_ERROR && fields_skip(&reply.text, "ERR unknown command"))
+        return http__refuse(x, 403,
+                            "Operations are off, because rename-command has removed BACKUP.STATE, "
+                            "by which this node checks who may start them. Use moonctl.");
     return reply.type != RESP_ERROR || !fields_skip(&reply.text, "NOPERM") ||
            http__refuse(x, 403,
-                        "NOPERM operations need a user with +@admin and without a workspace");
+                        "NOPERM operations need a user with +@admin and ~*, and no workspace");
 }
 
 static void backup_place(char *out, size_t cap)

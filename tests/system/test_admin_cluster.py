@@ -208,3 +208,9 @@ def test_traces_and_settings_of_one_node():
         assert {row["mode"] for row in settings.values()} >= {"live", "start", "ignored"}
         assert all(row["meaning"] for row in settings.values() if row["mode"] in ("live", "start"))
         assert admin.ask("/api/v1/command", {"command": ["PING"], "scope": "0" * 40}).status == 400
+
+
+def test_a_renamed_command_does_not_open_the_operations_to_everybody():
+    with start_with_admin(["--rename-command", "BACKUP.STATE", ""]) as node:
+        node.admin.call("ACL", "SETUSER", "guest", "on", ">pw", "+ping")
+        assert node.admin.ask("/api/v1/operation", {"action": "list"}, basic("guest", "pw")).status == 403

@@ -57,6 +57,16 @@ def test_named_nodes_survive_a_restart(tmp_path):
         assert typed("GRAPH.ADDNODE g bob Robot") == 1
 
 
+@pytest.mark.parametrize("label, name", [("Doc", "Meta"), ("doc_v2", "meta")])
+def test_a_label_and_a_property_that_the_graph_knows_keep_their_meaning(typed, label, name):
+    typed(f"GRAPH.ADDNODE g {label} {name} text")
+    for _ in range(2):
+        added = typed(f"""GRAPH.ADDNODE g {label} {name} '{{"a":1}}'""")
+        assert node_of(typed, added) == ([label.encode()], {name.encode(): b'{"a":1}'})
+    typed(f"GRAPH.ADDNODE g {label} :{name} '{{}}'")
+    assert node_of(typed, label)[0] == [name.encode()]
+
+
 def test_json_values_keep_their_types(typed):
     typed("""GRAPH.ADDNODE g a A ' {"s":"007","i":-9007199254740993,"f":1.5e3,"b":true,"n":null,"l":[1,["\\u00e4"]]}' VECTOR v '1 2'""")
     assert node_of(typed, "a")[1] == {b"_name": b"a", b"s": b"007", b"i": -9007199254740993, b"f": 1500.0, b"b": True,
@@ -139,6 +149,18 @@ def test_a_guarded_console_takes_only_the_secret_its_tokens_and_passwords():
         assert origins == [200, 200, 403]
         node.client().call("ACL", "SETUSER", "default", "off")
         assert status(signed("your-secret-key")) == 401
+
+
+@pytest.mark.parametrize("login", [lambda secret: basic("default", secret), signed], ids=["password", "token"])
+def test_the_secret_cannot_be_guessed_faster_than_a_password(login):
+    with start_with_admin(GUARDED) as node:
+        def status(secret):
+            return node.admin.ask("/api/v1/command", PING, login(secret)).status
+
+        session = {"Authorization": "Bearer " + node.admin.ask("/api/v1/session", {"password": "your-secret-key"}).body["token"]}
+        # One more try is allowed every 200 ms, so a slow round may let the secret in.
+        assert any(status(f"guess {n}") == 429 and status("your-secret-key") == 429 for n in range(500))
+        assert node.admin.ask("/api/v1/command", PING, session).status == 200
 
 
 def test_without_a_secret_no_token_is_valid():
