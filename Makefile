@@ -182,7 +182,7 @@ help:
 NO_LTO := cli/% cluster/% raftlog/% engines/% tests/proc/% shard/rdb/% shard/link/% \
     $(patsubst %,node/%/%,admin cluster config http persistence/import) node/migration/migrate_%
 NO_LTO_release := -fno-lto -Wno-null-dereference -Wno-maybe-uninitialized -Wno-format-truncation
-flags_of = $(if $(filter $(NO_LTO),$(filter-out cluster/topology/route.c,$1)),$(NO_LTO_$(MODE)),$(PROFILE_$(PROFILE)))
+flags_of = $(if $(filter $(if $(LTO),$(NO_LTO),%),$(filter-out cluster/topology/route.c,$1)),$(NO_LTO_$(MODE)),$(PROFILE_$(PROFILE)))
 # `make tuned` compiles that path twice: to count what deploy/train makes it do, and by those counts. What did not run is
 # compiled as ever. The warnings of -O2 have been seen; those of a profile are guesses again.
 PROFILE_count := -fprofile-generate -w
