@@ -65,8 +65,7 @@ struct topo_node_info {
     uint32_t flags; /* TOPO_NODE_* bits. */
 };
 #define TOPO_NODE_NOFAILOVER 1u
-#define TOPO_NODE_READS_RENAME 2u /* The node's program can read the WAL's rename record. */
-#define TOPO_NODE_WITNESS 4u      /* The node only votes and is given no data. */
+#define TOPO_NODE_WITNESS 4u /* The node only votes and is given no data. */
 
 enum topo_mode { TOPO_ASYNC = 1, TOPO_SYNC = 2, TOPO_SYNC_FSYNC = 3 };
 const char *topo_mode_name(uint8_t mode); /* Returns "async", "sync" or "sync-fsync". */

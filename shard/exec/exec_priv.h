@@ -3,6 +3,7 @@
 #ifndef MOON_EXEC_EXEC_PRIV_H
 #define MOON_EXEC_EXEC_PRIV_H
 
+#include "shard/base/planted.h"
 #include "shard/base/rc.h"
 #include "shard/engine.h"
 #include "shard/exec/exec.h"
@@ -38,6 +39,9 @@ struct record *exec__peek_outside(struct exec *x, const struct db_key *key);
  * appended. */
 static inline enum rc shard__reserve(const struct shard *home, struct shard *s, size_t bytes)
 {
+    if (planted(CUT_LARGE) && s->journal != NULL &&
+        journal_lsn(s->journal) - journal_safe_lsn(s->journal) > (32u << 20))
+        return RC_NOMEM;
     enum rc rc = s->journal == NULL ? RC_OK : journal_reserve(s->journal, bytes);
     return unlikely(rc != RC_OK) && rc != RC_NOMEM && home->runs_to_end ? RC_OK : rc;
 }

@@ -49,11 +49,13 @@ def storm(world, seed):
         assert not world.faults, "\n".join(world.faults)
 
 
+@pytest.mark.timeout(1200)  # A node under TSan is ten times slower.
 @pytest.mark.parametrize("seed", range(SEED, SEED + STORMS))
 def test_a_node_and_its_copies(seed, tmp_path):
     storm(NodeWorld(tmp_path, seed), seed)
 
 
+@pytest.mark.timeout(1200)
 @pytest.mark.parametrize("seed", range(SEED, SEED + (STORMS + 1) // 2))
 def test_a_cluster(seed, tmp_path):
     storm(ClusterWorld(tmp_path, seed), seed)

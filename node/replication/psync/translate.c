@@ -5,6 +5,7 @@
 
 #include "engines/engines.h"
 #include "node/replication/options.h"
+#include "shard/base/planted.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/log_stream.h"
 #include "shard/journal/record.h"
@@ -286,7 +287,7 @@ static void add_entry(void *out, const struct bytes *words, uint32_t count)
  * idempotent producers, which Redis 7 lacks. */
 static bool add_xcfgset(struct buf *out, const struct effect *e)
 {
-    if (!bytes_is(e->args[1], "NODE")) return add_for_moon(out, e);
+    if (!bytes_is(e->args[1], "NODE") || planted(STREAM_BLOCKS)) return add_for_moon(out, e);
     return log_unpack_block(e->args, add_entry, out) == RC_OK;
 }
 

@@ -1,0 +1,30 @@
+"""The storm finds faults that Moon once had, when a node has them planted (shard/base/planted.h)."""
+import re
+
+import pytest
+
+from moonlib.planted import fixture_plant  # noqa: F401
+from test_storm import storm
+from worlds import NodeWorld
+
+STORMS_MAX = 10
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("fault, settings, complaint", [
+    ("cut-large", {"policy": None}, "a part of it was applied"),
+    ("oom-halfway", {"policy": "noeviction"}, r"transactions began, \d+ ended|a part of it was applied"),
+    ("stream-blocks", {"policy": None}, "on redis-server"),
+])
+def test_a_planted_fault_is_found(plant, tmp_path, fault, settings, complaint):
+    plant(fault)
+    for seed in range(1, STORMS_MAX + 1):
+        (tmp_path / str(seed)).mkdir()
+        try:
+            storm(NodeWorld(tmp_path / str(seed), seed, shards=2, offload=False, **settings), seed)
+        except AssertionError as error:
+            if not re.search(complaint, str(error)):
+                raise
+            return
+    pytest.fail(f"{STORMS_MAX} storms did not find {fault}")
