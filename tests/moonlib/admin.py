@@ -45,7 +45,7 @@ class Admin:
         answer = self.ask("/metrics", headers=headers)
         assert answer.status == 200, answer.body
         samples = [line.rsplit(" ", 1) for line in answer.body.decode().splitlines() if not line.startswith("#")]
-        assert len(dict(samples)) == len(samples), "a series comes twice"
+        assert len(dict(samples)) == len(samples), f"series come twice: {[name for name, count in collections.Counter(name for name, _ in samples).items() if count > 1]}"
         return {name: float(value) for name, value in samples}
 
 

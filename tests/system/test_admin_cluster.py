@@ -56,6 +56,10 @@ def test_keys_are_forwarded_and_other_commands_cover_the_cluster_only_if_asked(c
     assert "unknown command" in first.error("@SCOPE", "cluster")
 
 
+def test_a_member_exports_each_series_once(cluster):
+    assert "moon_cluster_current_epoch" in cluster.admin.metrics()  # which asserts it
+
+
 def test_a_node_as_the_scope(cluster):
     admin = cluster.admin
     for node in cluster.nodes:
