@@ -139,8 +139,9 @@ def restarts(lab, values):
     lab.install({**values, "metrics": {}})  # the lab has no Prometheus operator
     lab.moonctl("shell", input="".join(f"SET k{i} {i}\n" for i in range(20)))
     for words in (("rollout", "restart", f"statefulset/{NAME}"), ("delete", "pods", "--all")):  # in turn, then all with new addresses
+        before = set(lab.kubelet.members())
         run("kubectl", *words)
-        until(lambda: not all(pod.ready for pod in lab.kubelet.members()) or not lab.kubelet.members(), pause=0.1)
+        until(lambda before=before: not before & set(lab.kubelet.members()), seconds=600, pause=0.1)
         lab.rolled_out()
         until(lambda: any(pod.ready for pod in lab.kubelet.members()), seconds=120, pause=0.5)
         lab.moonctl("health", "--wait", "2m")
