@@ -207,7 +207,12 @@ void string_run_lcs(struct exec *x)
     l.b = b == NULL ? bytes_view("", 0) : str_view(b, tmp_b);
     lcs_plan(&l);
     uint64_t cells = ((uint64_t)l.a.len + 1) * ((uint64_t)l.b.len + 1);
-    uint8_t *room = cells > UINT32_MAX ? NULL : mem_try_alloc(MEM_EXEC, lcs_bytes(&l));
+    if (cells > UINT32_MAX) { /* Redis has these words for its own, lower limit. */
+        reply_error(x->reply,
+                    "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");
+        return;
+    }
+    uint8_t *room = mem_try_alloc(MEM_EXEC, lcs_bytes(&l));
     if (room == NULL) {
         reply_error(
             x->reply,
