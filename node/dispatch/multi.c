@@ -306,7 +306,7 @@ static bool admit_all(struct shard *shard, struct cross *cross, const struct bod
     assert(ok || (why.len >= 3 && why.data[0] == '-'));
     if (!ok) reply_errorf(reply, ABORTED ": %.*s", (int)why.len - 3, (const char *)why.data + 1);
     buf_free(&why);
-    shard->runs_to_end = ok && admits_writes(shard, b) && !planted(OOM_HALFWAY);
+    shard->runs_to_end = ok && admits_writes(shard, b);
     return ok;
 }
 

@@ -12,17 +12,16 @@ STORMS_MAX = 10
 
 @pytest.mark.full
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("fault, policy, events, complaint", [
-    ("cut-large", None, NodeWorld.EVENTS, "a part of it was applied"),
-    ("oom-halfway", "noeviction", ("limit_memory", "large_transaction"), r"transactions began, \d+ ended|a part of it was applied"),
-    ("stream-blocks", None, ("checkpoint", "break_links"), "on redis-server"),
+@pytest.mark.parametrize("fault, events, complaint", [
+    ("cut-large", NodeWorld.EVENTS, "a part of it was applied"),
+    ("stream-blocks", ("checkpoint", "break_links"), "on redis-server"),
 ])
-def test_a_planted_fault_is_found(plant, tmp_path, fault, policy, events, complaint):
+def test_a_planted_fault_is_found(plant, tmp_path, fault, events, complaint):
     """The events leave out those that would hide the fault, as a full sync does with a replica that differs."""
     plant(fault)
     for seed in range(1, STORMS_MAX + 1):
         (tmp_path / str(seed)).mkdir()
-        world = NodeWorld(tmp_path / str(seed), seed, shards=2, offload=False, policy=policy)
+        world = NodeWorld(tmp_path / str(seed), seed, shards=2, offload=False, policy=None)
         world.EVENTS = events
         try:
             storm(world, seed)
