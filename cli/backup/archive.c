@@ -273,9 +273,8 @@ static enum cli_exit begin_backup(struct archiver *a, const struct schedule *s)
     sources_close(&a->sources);
     enum cli_exit code = backup_create(a->repository, a->node, &a->create);
     if (code == CLI_OK) code = resume(a);
-    if (code == CLI_OK && (s->keep.seconds > 0 || s->keep.count > 0) &&
-        repository_prune(a->repository, &s->keep) == CLI_OK)
-        code = repository_read(a->repository);
+    if (code == CLI_OK && (s->keep.seconds > 0 || s->keep.count > 0))
+        (void)repository_prune(a->repository, &s->keep); /* It has reported a failure. */
     (void)fflush(stdout);
     return code;
 }

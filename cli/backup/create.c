@@ -348,6 +348,22 @@ static void count_total(struct creating *c)
     buf_free(&ranges);
 }
 
+/* In a bucket the shared files belong to the earlier backup. A prune removes that backup's manifest
+ * first and then looks for new ones, so either it sees ours, or we see that the other is gone. */
+static enum cli_exit check_shared_files(struct creating *c)
+{
+    struct store *store = &c->repository->store;
+    uint64_t bytes;
+    if (store->s3 == NULL || c->shared_bytes == 0) return CLI_OK;
+    enum cli_exit code =
+        store_size(store, store_path("%s/" MANIFEST_FILE, c->previous->name).text, &bytes);
+    if (code == CLI_NOT_FOUND)
+        return cli_fail(CLI_FAILED, "Make the backup again.",
+                        "backup: not made: it shares files with %s, which was pruned meanwhile",
+                        c->previous->name);
+    return code == CLI_OK ? CLI_OK : store_fail(store, code, "backup: not made");
+}
+
 static enum cli_exit write_backup(struct creating *c)
 {
     struct store *store = &c->repository->store;
@@ -367,7 +383,11 @@ static enum cli_exit write_backup(struct creating *c)
         code =
             store_put(store, store_path("%s/" MANIFEST_FILE, c->folder).text, buf_bytes(&c->file));
     if (code == CLI_OK && read && store->s3 == NULL) code = store_rename(store, c->folder, c->name);
-    if (code == CLI_OK && read) return CLI_OK;
+    if (code == CLI_OK && read) {
+        code = check_shared_files(c);
+        if (code != CLI_OK) (void)store_remove_all(store, c->folder, NULL, NULL);
+        return code;
+    }
     code =
         code != CLI_OK ? store_fail(store, code, "backup: not made") : sources_check(&c->sources);
     (void)store_remove_all(store, c->folder, NULL, NULL);

@@ -219,34 +219,50 @@ static enum cli_exit remove_left_overs(struct repository *r, int64_t now_us, str
     return code;
 }
 
-static enum cli_exit remove_backup(struct store *s, const struct backup *b, struct buf *shared)
+/* Removes what makes the folder a backup. Its other files may still be shared. */
+static enum cli_exit unlist(struct store *s, const struct backup *b)
 {
     enum cli_exit code = store_remove(s, store_path("%s/log/SOURCE", b->name).text);
     if (code == CLI_OK || code == CLI_NOT_FOUND)
         code = store_remove(s, store_path("%s/" MANIFEST_FILE, b->name).text);
-    return code == CLI_OK || code == CLI_NOT_FOUND ? store_remove_all(s, b->name, is_shared, shared)
-                                                   : code;
+    return code == CLI_NOT_FOUND ? CLI_OK : code;
+}
+
+/* Lists the backups again, because one that was finished meanwhile may share these files. */
+static enum cli_exit remove_files(struct repository *r, const struct buf *folders, int64_t now_us)
+{
+    struct buf shared = {.tag = MEM_CONN};
+    enum cli_exit code = repository_read(r);
+    if (code != CLI_OK) return code;
+    const struct backup *all = (const void *)r->backups.data;
+    if (all != NULL) list_shared(all, all + COUNT_IN(struct backup, &r->backups), &shared);
+    EACH_IN (const struct store_name, folder, folders) {
+        if (code == CLI_OK) code = store_remove_all(&r->store, folder->text, is_shared, &shared);
+    }
+    if (code == CLI_OK) code = remove_left_overs(r, now_us, &shared);
+    buf_free(&shared);
+    return code == CLI_OK ? CLI_OK : store_fail(&r->store, code, r->verb);
 }
 
 enum cli_exit repository_prune(struct repository *r, const struct retention *keep)
 {
-    struct buf shared = {.tag = MEM_CONN};
+    struct buf folders = {.tag = MEM_CONN};
     int64_t now_us = clock_wall_us(&clock_real);
     enum cli_exit code = CLI_OK;
     if (r->backups.len == 0) return none(r);
     const struct backup *kept = first_kept(r, keep, now_us), *all = (const void *)r->backups.data;
-    list_shared(kept, all + COUNT_IN(struct backup, &r->backups), &shared);
-    for (const struct backup *b = all; b < kept; b++)
-        if (backup_name_time(b->name) == 0) list_shared(b, b + 1, &shared);
     for (const struct backup *b = kept; b-- > all && code == CLI_OK;) {
-        if (backup_name_time(b->name) == 0)
-            continue; /* Somebody has renamed it, and so keeps it. */
-        if (!keep->dry_run) code = remove_backup(&r->store, b, &shared);
+        if (backup_name_time(b->name) == 0) continue; /* A backup that was renamed is kept. */
+        if (!keep->dry_run) code = unlist(&r->store, b);
+        store_add_name(&folders, bytes_of(b->name), false);
         if (code == CLI_OK)
             fprintf(stderr, "%s %s/%s\n", keep->dry_run ? "would remove" : "removed", r->store.root,
                     b->name);
     }
-    if (code == CLI_OK && !keep->dry_run) code = remove_left_overs(r, now_us, &shared);
-    buf_free(&shared);
-    return code == CLI_OK ? CLI_OK : store_fail(&r->store, code, r->verb);
+    if (code != CLI_OK)
+        code = store_fail(&r->store, code, r->verb);
+    else if (!keep->dry_run)
+        code = remove_files(r, &folders, now_us);
+    buf_free(&folders);
+    return code;
 }

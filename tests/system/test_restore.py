@@ -5,6 +5,7 @@ import json
 import os
 import secrets
 import shutil
+import signal
 import subprocess
 import threading
 import time
@@ -16,6 +17,7 @@ from moonlib.cluster import soon, start_cluster
 from moonlib.contents import contents
 from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, Writer, ctl, done, everything, make_engines, moon_writes, move_slots, now, released_writes
 from moonlib.groups import groups_of, hand_over, in_sync, serving
+from moonlib.psync import info
 from moonlib.released import released_binary
 from moonlib.resp import ReplyError
 from moonlib.s3 import KEY_ID, S3, SECRET, weed_binary
@@ -528,6 +530,25 @@ def test_three_groups_go_through_s3_into_four(s3, tmp_path):
 @pytest.mark.full
 def test_increments_and_retention_in_s3(s3):
     increments_and_retention("s3://backups/increments", s3.env)
+
+
+@pytest.mark.full
+def test_a_prune_beside_a_create_leaves_no_damaged_backup(s3, tmp_path):
+    url = "s3://backups/pruned"
+    with start_moon(shards=1, **OPTIONS) as node, node.client() as c:
+        c.call("SET", "old", secrets.token_hex(200000))
+        create(url, node, env=s3.env)
+        c.pipeline([("SET", f"k{i}", secrets.token_hex(200000)) for i in range(10)])
+        sent = int(info(c, "stats")["total_net_output_bytes"])
+        with Running(tmp_path / "slow.log", "backup", "create", url, "--max-rate", 1000000, "-p", node.port, env=s3.env) as slow:
+            soon(lambda: int(info(c, "stats")["total_net_output_bytes"]) > sent + 1000000)  # It has shared the old file by then.
+            slow.process.send_signal(signal.SIGSTOP)
+            create(url, node, "--full", env=s3.env)
+            done("backup", "prune", url, "--keep-last", 1, env=s3.env)
+            slow.process.send_signal(signal.SIGCONT)
+            assert slow.process.wait(60) == 1 and "pruned meanwhile" in slow.said()
+        assert len(listed(url, s3.env)) == 1
+        done("backup", "verify", url, env=s3.env)
 
 
 @pytest.mark.full
