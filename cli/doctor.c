@@ -98,9 +98,10 @@ static void check_access(struct peer *node, const struct resp_value *s)
         doctor_report("access", VERDICT_SKIPPED, "Log in as a user who may run ACL GETUSER.",
                       "users cannot be read");
     else
-        doctor_report("access", open ? VERDICT_PROBLEM : VERDICT_OK,
-                      "Whoever reaches the port owns the data: set requirepass.",
-                      "other machines %s in without a login", open ? "get" : "do not get");
+        doctor_report(
+            "access", open ? VERDICT_PROBLEM : VERDICT_OK,
+            "Any client that reaches the port can read and change all data: set requirepass.",
+            "other machines %s in without a login", open ? "get" : "do not get");
     if (is(s, "enable-debug-command", "yes") || is(s, "enable-protected-configs", "yes"))
         doctor_report("debug", VERDICT_WARNING,
                       "Set enable-debug-command and enable-protected-configs to no.",

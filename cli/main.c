@@ -30,7 +30,7 @@ static const struct cli_verb verbs[] = {
     {"node", "List the members of a cluster; add, drain or remove some", cli_node},
     {"ping", "Exit 0 if the node answers", cli_ping},
     {"pitr", "Restore the data of a node as it was at a moment", cli_pitr},
-    {"raft", "Show how the control log of a node does", cli_raft},
+    {"raft", "Show how the Raft log of a node does", cli_raft},
     {"restore", "Load a backup into a running node or cluster, as of any moment", cli_restore},
     {"shell", "Run commands, with hints and completion", cli_shell},
     {"slots", "Move slots between the nodes of a cluster, or even them out", cli_slots},

@@ -1,4 +1,4 @@
-/* moonctl raft status: how the control log of a node does, as the node's CLUSTER INFO has it. */
+/* moonctl raft status: how the Raft log of a node does, as the node's CLUSTER INFO has it. */
 #include <stdio.h>
 
 #include "cli/peer.h"
@@ -8,7 +8,7 @@
 #define NEXT_USAGE "`moonctl raft --help` shows the form."
 
 static const char epilogue[] =
-    "The log is this node's part of the cluster's control log: who owns which slot, members, "
+    "The log is this node's part of the cluster's Raft log: who owns which slot, members, "
     "settings.\n"
     "Exit 10: it has stopped, or nobody leads. Exit 5: the node is not in cluster mode.\n"
     "A password is read from MOONCTL_AUTH ([user:]password).\n"
@@ -102,7 +102,7 @@ static enum cli_exit show(struct bytes info, bool json)
 {
     struct bytes role = fields_text(info, "cluster_raft_role");
     if (role.len == 0)
-        return cli_fail(CLI_REFUSED, NULL, "raft: this server has no control log: is it Moon?");
+        return cli_fail(CLI_REFUSED, NULL, "raft: this server has no Raft log: is it Moon?");
     print_all(info, json);
     bool led = fields_text(info, "cluster_raft_leader").len > 0;
     bool healthy = fields_text(info, "cluster_raft_failure").len == 0;

@@ -29,7 +29,7 @@ void reshard_await_idle(struct peer *node)
 {
     while (fields_number(PEER_TRY(node, "CLUSTER", "INFO")->text, "cluster_migrations_active") >
            0) {
-        cli_progress("waiting for the end of a migration that is under way");
+        cli_progress("waiting for the end of a migration that is in progress");
         cli_sleep(POLL_S);
         peer_forget(node);
     }

@@ -42,7 +42,7 @@ static void find_problems(struct survey *s, struct member *m, struct bytes info,
                 "the last save or checkpoint failed: see the node's log and `moonctl doctor`\n");
         if (fields_text(info, "cluster_raft_role").len > 0 &&
             fields_text(info, "cluster_raft_leader").len == 0)
-            buf_addf(&found, "the control log has no leader, so no failover can happen: see "
+            buf_addf(&found, "the Raft log has no leader, so no failover can happen: see "
                              "`moonctl raft status`\n");
     }
     for (struct bytes rest = buf_bytes(&found); rest.len > 0;) {

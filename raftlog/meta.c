@@ -65,7 +65,7 @@ const char *meta_get(struct bytes file, const struct store_ids *ids, struct stor
     memcpy(&b, file.data, sizeof b);
     memcpy(&crc, file.data + META_BYTES - 4, sizeof crc);
     if (crc32c(0, file.data, META_BYTES - 4) != crc) return "the checksum is wrong";
-    if (memcmp(b.magic, magic, sizeof magic) != 0) return "no meta block of a control log";
+    if (memcmp(b.magic, magic, sizeof magic) != 0) return "no meta block of a Raft log";
     if (b.format != FORMAT) return "written by a newer version";
     if (memcmp(b.cluster, ids->cluster, sizeof b.cluster) != 0) return "of another cluster";
     if (memcmp(b.node, ids->node, sizeof b.node) != 0) return "of another node";

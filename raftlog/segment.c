@@ -40,7 +40,7 @@ const char *segment_head_get(struct bytes file, const struct store_ids *ids,
         *offset_out = file.len;
         return "the head is cut off";
     }
-    if (memcmp(at, magic, sizeof magic) != 0) return "no segment of a control log";
+    if (memcmp(at, magic, sizeof magic) != 0) return "no segment of a Raft log";
     out->crc = load32(at + SEGMENT_HEAD_BYTES - 4);
     if (crc32c(0, at, SEGMENT_HEAD_BYTES - 4) != out->crc) return "the head's checksum is wrong";
     if (load32(at + 8) != FORMAT) return "written by a newer version";

@@ -88,7 +88,7 @@ static const char *head_get(struct bytes file, const struct store_ids *ids, stru
         return "the head is cut off";
     }
     memcpy(h, file.data, sizeof *h);
-    if (memcmp(h->magic, magic, sizeof magic) != 0) return "no snapshot of a control log";
+    if (memcmp(h->magic, magic, sizeof magic) != 0) return "no snapshot of a Raft log";
     if (crc32c(0, h, sizeof *h - 4) != h->crc) return "the head's checksum is wrong";
     if (h->format != FORMAT) return "written by a newer version";
     if (memcmp(h->cluster, ids->cluster, sizeof h->cluster) != 0) return "of another cluster";

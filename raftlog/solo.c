@@ -151,7 +151,7 @@ static enum rc take_load(struct solo *s, const struct store_load *load, char *wh
     if (rc != RC_OK) return rc;
     if (is_alone(s)) return RC_OK;
     return complain(RC_INVALID, why, why_bytes, s->opts.dir,
-                    "this node is one of several members of a control log: cluster-enabled yes");
+                    "this node is one of several members of a Raft log: cluster-enabled yes");
 }
 
 static void release(struct solo *s)

@@ -18,7 +18,7 @@ void store__fail(struct store *s, const char *path, const char *what, int err)
     if (s->failed) return;
     s->failed = true;
     (void)snprintf(s->why, sizeof s->why, "%s: %s: %s", path, what, strerror(-err));
-    log_warning("raftlog", "the control log of this node stops: %s{reason}", s->why);
+    log_warning("raftlog", "the Raft log of this node stops: %s{reason}", s->why);
 }
 
 void store__step(struct store *s, struct step step)

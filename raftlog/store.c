@@ -360,7 +360,7 @@ enum rc store_read_snapshot(struct store *s, struct buf *body, struct store_snap
     if (why == NULL) return RC_OK;
     (void)snprintf(s->why, sizeof s->why, "%s: offset %llu: %s", path, (unsigned long long)at, why);
     s->failed = true;
-    log_warning("raftlog", "the control log of this node stops: %s{reason}", s->why);
+    log_warning("raftlog", "the Raft log of this node stops: %s{reason}", s->why);
     return RC_CORRUPT;
 }
 

@@ -93,7 +93,7 @@ static const char *refusal_to_reach(struct exec *x, struct bytes key, struct byt
     case LINK_NOT_HELD:
         break;
     }
-    return "TRYAGAIN a compaction rule was made while this request was under way: send it again";
+    return "TRYAGAIN a compaction rule was made while this request was in progress: send it again";
 }
 
 static const char *refusal_of_destinations(struct exec *x, struct bytes key, const struct series *s)

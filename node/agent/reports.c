@@ -39,7 +39,7 @@ void agent_report_shape(struct loop *l, struct buf *out)
 static void report_open_migration(const struct agent_view *v, const struct topo_migration *m,
                                   struct buf *out)
 {
-    struct agent_step step = {.action = AGENT_MOVE_SLOTS, .reason = "this is under way"};
+    struct agent_step step = {.action = AGENT_MOVE_SLOTS, .reason = "this is in progress"};
     EACH_GROUP (g, v) {
         if (topo_id_equal(g->id, m->source)) step.source = g;
         if (topo_id_equal(g->id, m->target)) step.group = g;

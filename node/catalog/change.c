@@ -185,7 +185,7 @@ static bool advance(struct pending *c)
                      "again to complete it");
     else if (!begun && catalog__now_ms() > c->until_ms)
         set_error(c, "TRYAGAIN The change was not made: this node cannot reach a majority of the "
-                     "cluster, or too many changes are under way");
+                     "cluster, or too many changes are in progress");
     else if (!catalog__wanted->confirmed || (c->ask != NULL && !memory__has_merged(MERGED_USERS)))
         return false;
     else if (!begun)

@@ -99,7 +99,7 @@ static void when_alone(struct worker *w, bool alone)
 static void begin(struct worker *w, struct everywhere *ask, void *why)
 {
     if (run.ask != NULL) {
-        buf_addf(why, "another DEBUG LOADAOF is under way");
+        buf_addf(why, "another DEBUG LOADAOF is in progress");
         worker_answer(w, ask);
         return;
     }
