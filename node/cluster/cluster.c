@@ -70,7 +70,7 @@ void cluster__tell_worker0(void)
 
 static bool has_older_member(const struct slotmap *map)
 {
-    for (uint32_t i = 0; map->level < 2 && i < map->nodes_count; i++)
+    for (uint32_t i = 0; map != NULL && map->level < 2 && i < map->nodes_count; i++)
         if (map->nodes[i].info.level < 2) return true;
     return false;
 }

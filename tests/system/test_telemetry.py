@@ -40,8 +40,9 @@ def test_json_lines_carry_fields():
 def test_events_of_the_cluster_carry_fields():
     with start_cluster(2, args=["--log-format", "json"]) as cluster:
         first, second = cluster.nodes
-        until(lambda: any(line.get("node") == second.id and line.get("change") == "has joined" for line in map(json.loads, first.log().splitlines())))
-        events = until(lambda: "has joined" in (text := str(first.call("CLUSTER", "EVENTS"))) and text)
+        until(lambda: any(line.get("node") == other.id and line.get("change") == "has joined"  # Either node may be the one that joins.
+                          for node, other in ((first, second), (second, first)) for line in map(json.loads, node.log().splitlines())))
+        events = until(lambda: "has joined" in (text := str([node.call("CLUSTER", "EVENTS") for node in cluster.nodes])) and text)
         assert "{" not in events
 
 
