@@ -79,6 +79,8 @@ void memory_account_read(struct memory_account *out)
 
 /* ---- Watching the memory limits that the kernel imposes */
 
+#define MAPPED_AHEAD_BYTES (16u << 20)
+
 /* Converts the process's limit into one on resident memory. If it is an address-space limit,
  * stacks and mappings that are never resident use up part of it. */
 static uint64_t resident_limit(uint64_t limit, struct pages pages)
@@ -89,6 +91,8 @@ static uint64_t resident_limit(uint64_t limit, struct pages pages)
     mem_stats_read(&heap);
     uint64_t idle = pages.mapped - pages.resident;
     (void)take(&idle, heap.retained_bytes);
+    /* The allocator maps megabytes ahead for each thread, and other threads cannot use those. */
+    idle += limit / 8 < MAPPED_AHEAD_BYTES ? limit / 8 : MAPPED_AHEAD_BYTES;
     return limit - (idle < limit ? idle : limit - 1);
 }
 
