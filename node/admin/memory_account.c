@@ -79,8 +79,6 @@ void memory_account_read(struct memory_account *out)
 
 /* ---- Watching the memory limits that the kernel imposes */
 
-#define MAPPED_AHEAD_BYTES (16u << 20)
-
 /* Converts the process's limit into one on resident memory. If it is an address-space limit,
  * stacks and mappings that are never resident use up part of it. */
 static uint64_t resident_limit(uint64_t limit, struct pages pages)
@@ -91,8 +89,6 @@ static uint64_t resident_limit(uint64_t limit, struct pages pages)
     mem_stats_read(&heap);
     uint64_t idle = pages.mapped - pages.resident;
     (void)take(&idle, heap.retained_bytes);
-    /* The allocator maps megabytes ahead for each thread, and other threads cannot use those. */
-    idle += limit / 8 < MAPPED_AHEAD_BYTES ? limit / 8 : MAPPED_AHEAD_BYTES;
     return limit - (idle < limit ? idle : limit - 1);
 }
 
@@ -104,8 +100,9 @@ static void look_at_limits(int64_t now_ms)
     struct pages pages = read_pages();
     uint64_t granted = process_memory_bytes(now_ms), limit = resident_limit(granted, pages),
              max = node.shared.maxmemory;
+    /* A cgroup can drop the pages of files, but they do take up address space. */
     uint64_t live = mem_live_bytes_all(), ceiling = limit / 8 * 7,
-             waste = pages.resident - pages.of_files;
+             waste = pages.resident - (limit == granted ? pages.of_files : 0);
     (void)take(&waste, live);
     (void)take(&ceiling, waste < limit / 2 ? waste : limit / 2);
     bool applies = granted < machine_memory_bytes() && (max == 0 || max >= limit);
