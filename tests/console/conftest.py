@@ -7,14 +7,14 @@ from playwright.sync_api import sync_playwright
 from shop_data import load
 
 from driver import Driver, start_node
-from moonlib.setups import FULL
+from moonlib import setups
 
 
 @pytest.fixture(name="browser", scope="session")
 def fixture_browser():
     path = os.environ.get("MOON_CHROMIUM") or shutil.which("chromium")
     if not path:
-        (pytest.fail if FULL else pytest.skip)("no chromium on PATH or in MOON_CHROMIUM: `sh deploy/setup deps full` installs it")
+        (pytest.fail if setups.FULL else pytest.skip)("no chromium on PATH or in MOON_CHROMIUM: `sh deploy/setup deps full` installs it")
     with sync_playwright() as playwright:
         yield playwright.chromium.launch(executable_path=path, args=["--disable-gpu", "--disable-quic", "--disable-software-rasterizer"])
 
@@ -22,7 +22,7 @@ def fixture_browser():
 @pytest.fixture(name="node", scope="session")
 def fixture_node():
     with start_node() as node:
-        if FULL:
+        if setups.FULL:
             load(node.db)
         yield node
 

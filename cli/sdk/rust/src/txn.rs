@@ -14,7 +14,7 @@ use crate::{Error, MoonClient, Result};
 
 const TWO_NODES: &str = "the keys of a transaction must be on one node: give them one hash tag, as in {order:7}:items";
 
-/// Whether somebody changed what a transaction used, or its node failed or gave its keys away. Nothing was committed; run it again.
+/// Whether another client changed what a transaction used, or its node failed or gave its keys away. Nothing was committed; run it again.
 pub fn is_conflict(error: &Error) -> bool {
     error.code() == Some("TXNCONFLICT")
 }
