@@ -183,6 +183,7 @@ def test_one_of_two_logs_cannot_be_written(faulty, log):
     pair = Pair(f.node)
     writer, reader = pair.on(0), pair.on(1)
     assert writer.call("MSET", pair.a, "old", pair.b, "old") == b"OK"
+    assert writer.call("WAITAOF", 1, 0, 0) == [1, 0]  # Otherwise a late fsync may meet the fault first.
     until_at_rest(f.node.pid)
     f.tell("fail", log=log)
     with pytest.raises(ReplyError, match="IOERR .* outcome is unknown"):
