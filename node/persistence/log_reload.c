@@ -15,12 +15,12 @@
 #include "shard/exec/replay.h"
 #include "shard/script/script.h"
 
-#define TRIES_MAX 100000u
+#define DISK_WAIT_MS_MAX 60000
 
 static struct {             /* Only worker 0 uses this. */
     struct everywhere *ask; /* The running request, or NULL. */
     struct buf *why;
-    uint32_t tries;
+    int64_t until_ms;
 } run;
 
 static enum rc replay(struct shard *s, struct journal_set *set)
@@ -52,7 +52,6 @@ static enum rc reload_all(struct worker *w)
     struct journal_opts opts = node_journal_opts(false);
     struct journal_set *set;
     opts.beside = true;
-    shard_pass_end(&w->shard); /* The paused workers have already written their logs. */
     enum rc rc = journal_set_open(&opts, w->shard.io, &set, run.why);
     if (rc != RC_OK) return rc;
     script_forget_libraries();
@@ -62,30 +61,32 @@ static enum rc reload_all(struct worker *w)
     return rc;
 }
 
-/* Returns true if the files hold all records. Under `always`, writes are asynchronous and may
- * still be in flight. */
-static bool all_written(void)
+/* Writes every shard's WAL, and returns true if the files now hold all records. They may not: a
+ * record can be waiting for its segment to be created, or for a write under `always`. */
+static bool write_all(void)
 {
+    bool all = true;
     for (uint32_t i = 0; i < node.shards; i++) {
-        const struct journal *j = node.workers[i]->shard.journal;
-        if (config.appendfsync == JOURNAL_ALWAYS && journal_durable_lsn(j) < journal_lsn(j))
-            return false;
+        struct shard *s = &node.workers[i]->shard;
+        shard_pass_end(s);
+        all &= journal_safe_lsn(s->journal) == journal_lsn(s->journal);
     }
-    return true;
+    return all;
 }
 
 static void when_alone(struct worker *w, bool alone)
 {
     enum rc rc = alone ? RC_CLOSED : RC_NOMEM;
     if (alone && barrier_begin(w)) {
-        bool ready = all_written();
+        bool ready = write_all();
         rc = ready ? reload_all(w) : RC_AGAIN;
         barrier_end();
-        if (!ready && ++run.tries < TRIES_MAX) {
+        if (!ready && reactor_now_ms(&w->shard.reactor) < run.until_ms) {
             multishard_when_alone(w, when_alone);
             return;
         }
     }
+    if (rc == RC_AGAIN) buf_addf(run.why, "the disk has not caught up in a minute");
     if (rc != RC_OK) {
         if (run.why->len == 0) buf_addf(run.why, "%s", rc_text(rc));
         log_warning("recovery", "DEBUG LOADAOF: %.*s{reason}", (int)run.why->len,
@@ -105,7 +106,7 @@ static void begin(struct worker *w, struct everywhere *ask, void *why)
     }
     run.ask = ask;
     run.why = why;
-    run.tries = 0;
+    run.until_ms = reactor_now_ms(&w->shard.reactor) + DISK_WAIT_MS_MAX;
     multishard_when_alone(w, when_alone);
 }
 

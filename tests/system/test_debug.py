@@ -1,10 +1,14 @@
 """enable-debug-command: who may run DEBUG, in Redis's words and in Redis's order of checks."""
+import itertools
 import subprocess
 
 import pytest
 
-from moonlib.resp import Client
+from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtures)
+from moonlib.pair import DEBUG, has_reply
+from moonlib.resp import Client, encode
 from moonlib.server import start_moon, start_oracle
+from moonlib.together import until_at_rest
 
 ATTEMPTS = [("DEBUG",), ("DEBUG", "HELP"), ("DEBUG", "SLEEP"), ("DEBUG", "SLEEP", "0"), ("DEBUG", "NOSUCH"),
             ("debug", "object", "k"), ("DEBUG", "SET-ACTIVE-EXPIRE", "1")]
@@ -77,10 +81,23 @@ def test_loadaof_builds_all_keys_again(shards, appendfsync):
         assert c.call("FCALL", "f", 0) == 5
         assert c.call("HPEXPIRETIME", "h:5", "FIELDS", "1", "f") == [9999999999999]
         assert c.call("INCR", "n") == 1 and c.call("DEBUG", "LOADAOF") == b"OK" and c.call("GET", "n") == b"1"
-        others = [moon.client() for _ in range(3)]
-        for other in others:  # who works meanwhile comes before or behind
-            other.send(b"INCR n\r\n" * 2000)
-        assert c.call("DEBUG", "LOADAOF") == b"OK"
-        assert max(int(other.read_raw()[1:]) for other in others for _ in range(2000)) == 6001
-        for other in others:
-            other.close()
+
+
+@pytest.mark.parametrize("appendfsync", ["always", "no"])
+def test_loadaof_keeps_writes_that_wait_for_the_disk(faulty, appendfsync):
+    """The disk hangs, so the writes use up the prepared segments, and the last record is only in memory."""
+    f = faulty(3, appendfsync, DEBUG)
+    with f.node.client() as writer, f.node.client() as c:
+        f.tell("hang")
+        for count in itertools.count(1):
+            writer.send(encode(["RPUSH", "l", b"x" * (1 << 20)]))
+            until_at_rest(f.node.pid)
+            if not has_reply(writer, 0.2):
+                break
+            writer.read_raw()
+        c.send(encode(["DEBUG", "LOADAOF"]))
+        has_reply(c, 0.05)
+        f.heal()
+        assert c.read_raw() == b"+OK\r\n"
+        assert writer.read_raw() == b":%d\r\n" % count
+        assert c.call("LLEN", "l") == count
