@@ -35,6 +35,13 @@ static struct child *current;
 static pthread_t current_thread;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 
+/* Returns true for the replies that BACKUP.STATE gives only after the ACL check has passed. */
+static bool has_run(struct resp_value reply)
+{
+    return reply.type != RESP_ERROR || fields_skip(&reply.text, "ERR the node keeps no ") ||
+           fields_skip(&reply.text, "LOADING") || fields_skip(&reply.text, "MISCONF");
+}
+
 /* Checks the user's right to start moonctl at all and to read what it prints. The rights for
  * what moonctl then does are checked when it does it. */
 static bool may_operate(struct exchange *x)
@@ -46,9 +53,12 @@ static bool may_operate(struct exchange *x)
         return http__refuse(x, 403,
                             "Operations are off, because rename-command has removed BACKUP.STATE, "
                             "by which this node checks who may start them. Use moonctl.");
-    return reply.type != RESP_ERROR || !fields_skip(&reply.text, "NOPERM") ||
-           http__refuse(x, 403,
-                        "NOPERM operations need a user with +@admin and ~*, and no workspace");
+    if (has_run(reply)) return true;
+    if (fields_skip(&reply.text, "NOPERM"))
+        return http__refuse(x, 403,
+                            "NOPERM operations need a user with +@admin and ~*, and no workspace");
+    return http__refuse(x, 503, "The node cannot check your rights now: %.*s", (int)reply.text.len,
+                        (const char *)reply.text.data);
 }
 
 static void backup_place(char *out, size_t cap)

@@ -15,7 +15,7 @@ struct db_lap {
     uint32_t db, slot, bucket;
     struct buf later; /* names of large values of that database, each followed by its length */
     struct value_cursor cursor; /* in the last of them */
-    /* True if somebody else relies on the place of that record now. May be NULL. */
+    /* Returns true if a pointer to that record is in use, so it must not move. May be NULL. */
     bool (*is_held)(void *ctx, const struct record *r);
     void *ctx;
 };
