@@ -24,6 +24,7 @@ def come_to_stand(f, pair, writer):
     f.tell("stall", log=1)
     writer.send(lines(("SET", pair.b, "a string"), ("DEBUG", "SLEEP", NAP), ("RENAME", pair.b2, pair.a2)))
     until_one_stands(f.node)
+    until_at_rest(f.node.pid)  # A thread that waits for its run token sleeps too, and has not run the SET yet.
 
 
 def check(f, pair, told):
