@@ -18,6 +18,7 @@
 #include "node/dispatch/block.h"
 #include "node/dispatch/multishard_priv.h"
 #include "node/push.h"
+#include "shard/base/planted.h"
 
 /* Smaller answers are not counted, because the limit on unanswered messages already bounds them. */
 #define COUNTED_BYTES_MIN 4096u
@@ -289,8 +290,9 @@ void dispatch_durable(struct worker *w, uint64_t lsn)
             link = &(*link)->next;
             continue;
         }
-        struct held_answer h = take_held(w, link);
+        struct held_answer h = take_held(w, link), **end = w->held_tail;
         let_go(w, &h);
+        if (planted(REPEAT_DROPPED)) *(w->held_tail = end) = NULL;
     }
 }
 

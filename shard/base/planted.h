@@ -37,6 +37,7 @@
     X(LAST_WAITER_FIRST, "last-waiter-first", "who came last to a key is served first") \
     X(CUT_LARGE, "cut-large", "the WAL refuses writes inside a transaction once 32 MiB wait for the disk") \
     X(STREAM_BLOCKS, "stream-blocks", "a stream that is logged in blocks does not reach a Redis replica") \
+    X(REPEAT_DROPPED, "repeat-dropped", "a search that is repeated under `always` loses its place among the replies that wait") \
     X(NO_MEMORY_ALONE, "no-memory-alone", "who wants all shards to itself finds no memory on another") /* no mistake, but rare */
 // clang-format on
 

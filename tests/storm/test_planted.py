@@ -12,16 +12,17 @@ STORMS_MAX = 10
 
 @pytest.mark.full
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("fault, events, complaint", [
-    ("cut-large", NodeWorld.EVENTS, "a part of it was applied"),
-    ("stream-blocks", ("checkpoint", "break_links"), "on redis-server"),
+@pytest.mark.parametrize("fault, settings, events, complaint", [
+    ("cut-large", {}, NodeWorld.EVENTS, "a part of it was applied"),
+    ("stream-blocks", {}, ("checkpoint", "break_links"), "on redis-server"),
+    ("repeat-dropped", {"fsync": "always"}, ("checkpoint",), "no answer to"),
 ])
-def test_a_planted_fault_is_found(plant, tmp_path, fault, events, complaint):
+def test_a_planted_fault_is_found(plant, tmp_path, fault, settings, events, complaint):
     """The events leave out those that would hide the fault, as a full sync does with a replica that differs."""
     plant(fault)
     for seed in range(1, STORMS_MAX + 1):
         (tmp_path / str(seed)).mkdir()
-        world = NodeWorld(tmp_path / str(seed), seed, shards=2, offload=False, policy=None)
+        world = NodeWorld(tmp_path / str(seed), seed, shards=2, offload=False, policy=None, **settings)
         world.EVENTS = events
         try:
             storm(world, seed)

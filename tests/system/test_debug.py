@@ -1,5 +1,4 @@
 """enable-debug-command: who may run DEBUG, in Redis's words and in Redis's order of checks."""
-import itertools
 import subprocess
 
 import pytest
@@ -89,7 +88,9 @@ def test_loadaof_keeps_writes_that_wait_for_the_disk(faulty, appendfsync):
     f = faulty(3, appendfsync, DEBUG)
     with f.node.client() as writer, f.node.client() as c:
         f.tell("hang")
-        for count in itertools.count(1):
+        count = 0
+        while True:
+            count += 1
             writer.send(encode(["RPUSH", "l", b"x" * (1 << 20)]))
             until_at_rest(f.node.pid)
             if not has_reply(writer, 0.2):
