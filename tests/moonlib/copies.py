@@ -85,7 +85,7 @@ class Anywhere:
             client.close()
 
     def call(self, *words):
-        route, deadline = str(words[1:2]), time.monotonic() + 60
+        route, deadline = str(words[-2] if words[0] == "XREADGROUP" else words[1:2]), time.monotonic() + 60
         while True:
             port = self.routes.get(route) or random.choice(self.ports)
             try:
@@ -124,9 +124,25 @@ def released_writes(i):
             ("VADD", f"vectors:{n}", "VALUES", 2, i % 17 + 1, 1, f"e{i % 31}"), ("HSETEX", f"fields:{n}", "EX", 100000, "FIELDS", 1, f"f{i % 9}", i)]
 
 
+def creations(n):
+    """These do nothing if their keys exist."""
+    series, sums = f"{{series:{n}}}", f"{{series:{n}}}:sums"
+    commands = [("CMS.INITBYDIM", f"counts:{n}", 50, 3), ("TOPK.RESERVE", f"top:{n}", 5), ("TDIGEST.CREATE", f"digest:{n}"),
+                ("TS.CREATE", series, "LABELS", "n", n), ("TS.CREATE", sums), ("TS.CREATERULE", series, sums, "AGGREGATION", "sum", 100)]
+    script = "redis.pcall(unpack(ARGV))"
+    return [*(("EVAL", script, 1, words[1], *words) for words in commands),
+            ("EVAL", script, 1, f"log:{n}", "XGROUP", "CREATE", f"log:{n}", "g", 0, "MKSTREAM")]
+
+
 def moon_writes(i):
+    """Writes to every type of value."""
     n = i % 5
-    return [*released_writes(i), ("JSON.SET", f"json:{n}", "$", "[]", "NX"), ("JSON.ARRAPPEND", f"json:{n}", "$", i), ("ARSET", f"array:{n}", i % 50, i)]
+    return [*(creations(n) if i == n else ()), *released_writes(i), ("JSON.SET", f"json:{n}", "$", "[]", "NX"), ("JSON.ARRAPPEND", f"json:{n}", "$", i), ("ARSET", f"array:{n}", i % 50, i),
+            ("BF.ADD", f"bloom:{n}", i), ("CF.ADD", f"cuckoo:{n}", i), ("CMS.INCRBY", f"counts:{n}", i % 41, 2), ("TOPK.ADD", f"top:{n}", i % 19),
+            ("TDIGEST.ADD", f"digest:{n}", i % 101), ("TS.ADD", f"{{series:{n}}}", i * 10 + 1, i, "ON_DUPLICATE", "SUM"),
+            ("FT.SUGADD", f"hints:{n}", f"word{i % 7}", 1, "INCR"), ("GEOADD", f"places:{n}", i % 90, i % 80, i % 29), ("SETBIT", f"bits:{n}", i % 999, 1),
+            ("XREADGROUP", "GROUP", "g", "me", "COUNT", 1, "STREAMS", f"log:{n}", ">"), ("SADD", f"tags:{n}", f"t{i % 11}"),
+            ("XAUTOCLAIM", f"log:{n}", "g", "you", 0, 0, "COUNT", 1000, "JUSTID")]  # Change events have its times, unlike those of XREADGROUP.
 
 
 def make_engines(client):

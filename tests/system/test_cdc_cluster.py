@@ -47,7 +47,7 @@ class Consumer(threading.Thread):
             return
         assert words[0].startswith(b"FLUSH")
         for key in self.client.call("KEYS", "*"):
-            if any(first <= crc16(key) % 16384 <= last for first, last in slots):
+            if any(first <= crc16(key.partition(b"{")[2].partition(b"}")[0] or key) % 16384 <= last for first, last in slots):
                 self.client.call("DEL", key)
 
     def step(self):
