@@ -370,6 +370,7 @@ install: $(BINARIES)
 # A service of systemd; settings that are there already stay.
 install-service: install
 	$(call install_output,sed 's|/usr/local/|$(PREFIX)/|g' deploy/moon.service,$(DESTDIR)$(UNIT_DIR)/moon.service)
+	$(call install_output,sed 's|/usr/local/|$(PREFIX)/|g' deploy/moon-backup.service,$(DESTDIR)$(UNIT_DIR)/moon-backup.service)
 	install -D -m 644 deploy/moon.sysusers $(DESTDIR)$(PREFIX)/lib/sysusers.d/moon.conf
 	test -e $(DESTDIR)/etc/moon/moon.conf || install -D -m 640 -t $(DESTDIR)/etc/moon deploy/moon.conf
 

@@ -37,6 +37,18 @@ persistence:
   size: 8Gi
   storageClass: "" # the default class
 
+backup:
+  # With a URL, one more pod runs `moonctl backup run`: it makes backups on a schedule and archives the WAL between them.
+  url: "" # s3://bucket/prefix, or /backup with existingClaim
+  existingSecret: "" # its keys become the environment: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL
+  existingClaim: "" # a PersistentVolumeClaim, which is mounted at /backup
+  every: 1d
+  interval: 5s
+  keep: 7d
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+    limits: {memory: 512Mi}
+
 admin:
   hosts: [] # more names by which the console is reached, such as that of an Ingress
 

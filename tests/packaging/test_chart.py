@@ -48,7 +48,14 @@ def test_helm_and_kubeconform_accept_it(name, conform):
     assert conform(objects) and not conform(objects.replace("readinessProbe", "readyProbe"))
 
 
-@pytest.mark.parametrize("values", [{"replicaCount": 3}, {"maxmemory": "2Gi"}, {"cluster": {"primaries": 0}},
+@pytest.mark.parametrize("backup", [{"url": "s3://acme/moon", "existingSecret": "s3"}, {"url": "/backup/moon", "existingClaim": "backups"}], ids=str)
+@pytest.mark.parametrize("name", ["one-open-node", "everything"])
+def test_kubeconform_accepts_the_backup_pod(name, backup, conform):
+    objects = helm("template", "cache", values={**VALUES[name], "backup": backup})
+    assert conform(objects) and "kind: Deployment" in objects
+
+
+@pytest.mark.parametrize("values", [{"replicaCount": 3}, {"maxmemory": "2Gi"}, {"cluster": {"primaries": 0}}, {"backup": {"url": "/backup"}},
                                     {"cluster": {"minInSync": 2}}, {"cluster": {"replicas": 0}, "persistence": {"enabled": False}}], ids=str)
 def test_the_schema_refuses_mistakes(values):
     with pytest.raises(subprocess.CalledProcessError):
@@ -78,6 +85,10 @@ def test_its_pods_keep_the_data_over_restarts(name, tmp_path):
 @pytest.mark.parametrize("scenario", ["grows_and_shrinks", "outlasts_faults", "restarts_without_volumes"])
 def test_no_write_is_lost_and_no_step_is_by_hand(scenario, tmp_path):
     in_lab(tmp_path, scenario)
+
+
+def test_its_backup_pod_outlasts_a_kill(tmp_path):
+    in_lab(tmp_path, "backs_up")
 
 
 def test_a_released_cluster_is_upgraded(tmp_path):

@@ -33,7 +33,7 @@ FAULTS = {
     "MoonNoRaftLeader": {"moon_cluster_raft_has_leader": 0}, "MoonNodeSlow": {"moon_cluster_nodes_slow": 1},
     "MoonGroupShort": {"moon_cluster_groups_short": 1}, "MoonCopiesInOnePlace": {"moon_cluster_groups_in_one_place": 1},
     "MoonShapeNotMet": {"moon_cluster_shape_met": 0}, "MoonBackupOld": {"moon_backup_age_seconds": 10**6},
-    "MoonArchiveBehind": {"moon_backup_archive_age_seconds": 3600}, "MoonChangeSlotBroken": {"moon_cdc_slots_broken": 1},
+    "MoonArchiveBehind": {"moon_backup_archive_age_seconds": 400}, "MoonChangeSlotBroken": {"moon_cdc_slots_broken": 1},
 }
 
 

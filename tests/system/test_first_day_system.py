@@ -75,13 +75,14 @@ def test_it_lives_in_the_service_of_debians_redis(tmp_path, monkeypatch, args):
 # ---- the service manager
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
-def test_the_unit_is_right(tmp_path):
-    text = (DEPLOY / "moon.service").read_text()
-    unit = tmp_path / "moon.service"
+@pytest.mark.parametrize("name", ["moon.service", "moon-backup.service"])
+def test_the_unit_is_right(name, tmp_path):
+    text = (DEPLOY / name).read_text()
+    unit = tmp_path / name
     unit.write_text(text.replace("/usr/local/bin/moon", moon_binary()))
     for words in (["verify"], ["security", "--offline=true", "--threshold=20"]):
         run = subprocess.run(["systemd-analyze", *words, unit], capture_output=True, text=True, timeout=60, check=False)
-        assert run.returncode == 0 and "moon.service:" not in run.stderr, run.stdout[-300:] + run.stderr
+        assert run.returncode == 0 and f"{name}:" not in run.stderr, run.stdout[-300:] + run.stderr
 
 
 def test_the_settings_of_the_service(tmp_path):

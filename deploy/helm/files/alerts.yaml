@@ -102,8 +102,9 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} was last backed up more than two days ago. See whether `moonctl backup` still runs."
       - alert: MoonArchiveBehind
-        expr: moon_backup_archive_age_seconds > 900 and moon_backup_archive_age_seconds < 7 * 86400
-        for: 15m
+        # The nodes keep their WAL for an absent archiver for ten minutes, so this fires before there can be a gap.
+        expr: moon_backup_archive_age_seconds > 300 and moon_backup_archive_age_seconds < 7 * 86400
+        for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The log of {{ $labels.instance }} is no longer archived. See the output of `moonctl backup run`."

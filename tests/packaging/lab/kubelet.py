@@ -87,6 +87,8 @@ class Pod(threading.Thread):
         self.kubelet.plane.api("PATCH", f"/namespaces/shop/pods/{self.name}/status", {"status": status})
 
     def passes(self, probe):
+        if probe not in self.container:
+            return True
         get = self.container[probe]["httpGet"]
         port = next(port["containerPort"] for port in self.container["ports"] if port["name"] == get["port"])
         with contextlib.suppress(OSError, Disconnected):

@@ -54,7 +54,7 @@ class Plane:
         until(lambda: subprocess.run(["kubectl", "get", "--raw", "/readyz"], capture_output=True, check=False).returncode == 0, seconds=300, pause=1)
         common = ["--kubeconfig=kubeconfig", "--leader-elect=false", "--secure-port=0"]
         self.start("kube-controller-manager", *common,
-                   "--controllers=statefulset,job,serviceaccount,pvc-protection,persistentvolume-binder,garbagecollector")
+                   "--controllers=statefulset,deployment,replicaset,job,serviceaccount,pvc-protection,persistentvolume-binder,garbagecollector")
         self.start("kube-scheduler", *common)
 
     def start(self, *argv):

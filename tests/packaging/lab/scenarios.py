@@ -210,6 +210,29 @@ def restarts_without_volumes(lab):
         lab.assert_shape(3)
 
 
+def backs_up(lab):
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    run("kubectl", "create", "-f", "-", input=json.dumps({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"}, "spec": claim}))
+    lab.install({"cluster": {"replicas": 0}, "shards": 1, "backup": {"url": "/backup/moon", "existingClaim": "backups", "interval": "200ms"}})
+    lab.moonctl("health", "--wait", "2m")
+    run("kubectl", "rollout", "status", f"deployment/{NAME}-backup", "--timeout=5m")
+    pod = next(pod for pod in lab.kubelet.pods.values() if "-backup-" in pod.name)
+    url = pod.own_paths("/backup/moon")
+
+    def await_archive():
+        moment = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(time.time() + 1))
+        until(lambda: any(b["until"] > moment for b in json.loads(lab.moonctl("backup", "list", url, "-o", "json"))["backups"]), seconds=120, pause=0.5)
+        return moment + "Z"
+
+    await_archive()
+    pod.process.kill()
+    lab.moonctl("shell", input="".join(f"SET k{i} {i}\n" for i in range(20)))
+    moment = await_archive()
+    lab.moonctl("shell", input="".join(f"SET k{i} lost\n" for i in range(20)))
+    lab.moonctl("restore", url, "--at", moment, "--replace", "--yes")
+    assert lab.moonctl("shell", "--raw", input="".join(f"GET k{i}\n" for i in range(20))).split() == [str(i) for i in range(20)]
+
+
 def upgrades(lab, released_chart, released_programs):
     lab.kubelet.images["moon:released"] = released_programs
     lab.install({"image": {"tag": "released"}, "auth": {"password": "first"}, "config": "cluster-proxy-port 6380"}, released_chart)

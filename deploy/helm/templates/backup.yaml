@@ -1,0 +1,70 @@
+{{- /* One pod makes the backups and archives the WAL. Its labels differ from the nodes', so no Service selects it. The defaults are
+repeated here for `helm upgrade --reuse-values` from a chart without them. */ -}}
+{{- $name := include "moon.name" . -}}
+{{- $backup := .Values.backup | default dict -}}
+{{- if $backup.url }}
+{{- if and (hasPrefix "/" $backup.url) (not $backup.existingClaim) }}
+{{- fail "backup.url is a directory, which would be lost with the pod: set backup.existingClaim" }}
+{{- end }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ $name }}-backup
+  labels: {{- include "moon.labels" . | nindent 4 }}
+spec:
+  replicas: 1
+  strategy: {type: Recreate}
+  selector:
+    matchLabels: {app.kubernetes.io/name: moon-backup, app.kubernetes.io/instance: {{ .Release.Name | quote }}}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: moon-backup, app.kubernetes.io/instance: {{ .Release.Name | quote }}}
+      {{- with include "moon.givenPassword" . }}
+      annotations:
+        checksum/password: {{ print $.Release.Namespace $name . | sha256sum | trunc 6 | quote }} # too short to confirm a guess
+      {{- end }}
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      containers:
+        - name: backup
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- $schedule := printf "--every=%s --interval=%s --keep=%s" ($backup.every | default "1d") ($backup.interval | default "5s") ($backup.keep | default "7d") }}
+          {{- $where := printf "--host=%s.%s.svc.%s%s" $name .Release.Namespace .Values.clusterDomain (include "moon.tlsOptions" .) }}
+          command: {{ concat (list "moonctl" "backup" "run" $backup.url) (splitList " " (printf "%s %s" $schedule $where)) | toJson }}
+          {{- with $backup.existingSecret }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
+          {{- if .Values.auth.enabled }}
+          env:
+            - {name: PASSWORD, valueFrom: {secretKeyRef: {name: {{ include "moon.secret" . | quote }}, key: password}}}
+            - {name: MOONCTL_AUTH, value: "default:$(PASSWORD)"}
+          {{- end }}
+          resources: {{ $backup.resources | default dict | toJson }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          {{- if or $backup.existingClaim .Values.tls.existingSecret }}
+          volumeMounts:
+            {{- if $backup.existingClaim }}
+            - {name: backup, mountPath: /backup}
+            {{- end }}
+            {{- if .Values.tls.existingSecret }}
+            - {name: tls, mountPath: /etc/moon-tls, readOnly: true}
+            {{- end }}
+      volumes:
+        {{- with $backup.existingClaim }}
+        - {name: backup, persistentVolumeClaim: {claimName: {{ quote . }}}}
+        {{- end }}
+        {{- with .Values.tls.existingSecret }}
+        - {name: tls, secret: {secretName: {{ quote . }}}}
+        {{- end }}
+          {{- end }}
+{{- end }}
