@@ -7,6 +7,7 @@
 
 #include "cli/backup/claims.h"
 #include "cli/backup/local.h"
+#include "cli/copy/sink.h"
 #include "shard/base/clock.h"
 #include "shard/base/rng.h"
 #include "shard/base/xxh3.h"
@@ -403,13 +404,15 @@ static void report(struct creating *c)
     if (c->manifest.of_cluster)
         printf("%s cluster: %zu groups, %zu of them read from a replica\n",
                c->lost_slots > 0 ? "ONLY A PART of the" : "the whole", c->sources.count, replicas);
-    printf("%llu keys, %.1f MB copied and checked", (unsigned long long)manifest_keys(&c->manifest),
+    printf("%s, %.1f MB copied and checked", keys_text(manifest_keys(&c->manifest)).text,
            (double)manifest_bytes(&c->manifest) / 1e6);
     if (c->shared_bytes > 0)
         printf(", %.1f MB of them shared with %s", (double)c->shared_bytes / 1e6,
                c->previous->name);
     printf("\n%s/%s\n", c->repository->store.root, c->name);
-    if (c->lost_slots == 0) sources_note(&c->sources, c->manifest.until_us, 0);
+    if (c->lost_slots == 0)
+        sources_note(&c->sources, c->manifest.until_us,
+                     c->options->token != 0 ? c->manifest.until_us : 0);
 }
 
 /* *again_out: nothing was said or written, since the cluster changed at that very moment. */

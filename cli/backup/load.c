@@ -43,15 +43,18 @@ void load_free(struct load *l)
 
 /* ---- a part */
 
-static void take_key(struct load *l, const struct snapshot *s, int64_t begun_ms)
+static void take_key(struct load *l, const struct snapshot *s, const struct slot_set *slots,
+                     int64_t begun_ms)
 {
+    uint32_t slot = slot_of_key(s->file.key);
+    if (!begins_with(s->file.key, l->prefix) || !slot_set_has(slots, slot)) return;
     int64_t expire_ms = s->file.expire_ms;
     if (s->type >= RDB_HASH_TIMES_1 && s->type <= RDB_HASH_LISTPACK_TIMES)
         expire_ms = 0; /* It goes with its last field. */
     if (expire_ms >= 0 && expire_ms < begun_ms + SOON_MS)
         buf_add(&l->expiries, &expire_ms, sizeof expire_ms);
-    sink_restore(l->sink, s, false);
-    if (++l->sent % 1024 != 0) return;
+    sink_load(l->sink, s, slot);
+    if (++l->sent % 4096 != 0) return;
     double rate = (double)l->sent / (cli_now_s() - l->begun_s);
     if (l->expected > l->sent)
         cli_progress("%llu of about %llu keys restored, %.0f a second, %.0f s left",
@@ -110,14 +113,14 @@ static void take_unit(struct load *l, struct bytes field, const struct slot_set 
 void load_part(struct load *l, struct peer *scratch, const struct slot_set *slots)
 {
     struct snapshot s;
-    bool first = l->horizon_ms == 0, all = slot_set_count(slots) == SLOT_COUNT;
+    bool first = l->horizon_ms == 0;
     int64_t begun_ms = now_ms();
     if (first) l->horizon_ms = 1;
     enum rdb_what what = snapshot_open(&s, scratch, NULL) ? RDB_ABOUT : RDB_BAD;
+    s.in.sums =
+        false; /* The bytes come through a Unix socket, and the WAL they were made from was checked. */
     while (what != RDB_BAD && sink_is_ok(l->sink) && (what = snapshot_next(&s)) != RDB_END) {
-        if (what == RDB_KEY && begins_with(s.file.key, l->prefix) &&
-            (all || slot_set_has(slots, slot_of_key(s.file.key))))
-            take_key(l, &s, begun_ms);
+        if (what == RDB_KEY) take_key(l, &s, slots, begun_ms);
         if (what == RDB_ABOUT && bytes_is(s.file.key, UNIT_FIELD))
             take_unit(l, s.file.value, slots, first);
         if (what != RDB_FUNCTIONS || !first || l->prefix.len > 0) continue;

@@ -70,14 +70,18 @@ static struct backup *covering(struct repository *repository, int64_t at_us,
     return found;
 }
 
+static struct backup *newest_of(const struct repository *repository)
+{
+    return (struct backup *)(void *)(repository->backups.data + repository->backups.len) - 1;
+}
+
 static enum cli_exit choose(struct restore *r)
 {
     struct repository *repository = r->repositories;
     enum cli_exit code = CLI_OK;
     if (repository->backups.len == 0)
         return cli_fail(CLI_NOT_FOUND, NULL, "restore: there is no backup in %s", r->urls[0]);
-    struct backup *newest =
-        (struct backup *)(void *)(repository->backups.data + repository->backups.len) - 1;
+    struct backup *newest = newest_of(repository);
     while (backup_is_partial(repository, newest) && !repository->named) {
         if (newest-- == (void *)repository->backups.data)
             return cli_fail(CLI_NOT_FOUND, "Name one to restore what it has.",
@@ -112,11 +116,17 @@ static enum cli_exit open_all(struct restore *r)
         struct repository *repository = &r->repositories[i];
         enum cli_exit code = repository_open(repository, "restore", r->urls[i]);
         if (code != CLI_OK) return code;
-        if (r->count > 1 && (!repository->named || repository_newest(repository) != NULL))
-            return cli_fail(
-                CLI_USAGE, NEXT_USAGE,
-                "restore: of several URLs each must be a backup by an older version, and %s is not",
-                r->urls[i]);
+        if (r->count == 1) break;
+        if (repository->backups.len == 0)
+            return cli_fail(CLI_NOT_FOUND, NULL, "restore: there is no backup in %s", r->urls[i]);
+        if (repository_newest(repository) != NULL || newest_of(repository)->kind == BACKUP_WHOLE)
+            return cli_fail(CLI_USAGE, "Give only that URL.",
+                            "restore: %s has a backup of a whole node or cluster, which cannot be "
+                            "combined with others",
+                            r->urls[i]);
+        if (newest_of(repository)->kind == BACKUP_DAMAGED)
+            return cli_fail(CLI_UNHEALTHY, "Name an earlier one.",
+                            "restore: the newest backup in %s is damaged", r->urls[i]);
     }
     return choose(r);
 }
@@ -148,7 +158,7 @@ static enum cli_exit check_target(struct restore *r)
     return cli_fail(
         CLI_REFUSED,
         "--replace deletes them first; --merge keeps them, and adds the keys that are missing.",
-        "restore: the target has %llu keys%s", (unsigned long long)r->live,
+        "restore: the target has %s%s", keys_text(r->live).text,
         r->load.prefix.len > 0 ? " of that prefix or workspace" : "");
 }
 
@@ -237,13 +247,14 @@ static void show_plan(const struct restore *r)
     const struct sink *s = r->load.sink;
     FILE *to = output_format == OUTPUT_TABLE ? stdout : stderr;
     int64_t us = r->at_us != 0 ? r->at_us : b->until_us;
-    fprintf(to, "from   %s/%s%s: %zu part%s, %.1f MB", r->repositories->store.root, b->name,
-            r->count > 1 ? " and others" : "", parts_of(r), parts_of(r) == 1 ? "" : "s",
-            (double)b->bytes / 1e6);
-    if (b->kind == BACKUP_WHOLE)
-        fprintf(to, ", %llu keys", (unsigned long long)manifest_keys(&b->manifest));
+    fprintf(to, "from   %s/%s: %zu part%s, %.1f MB", r->repositories->store.root, b->name,
+            parts_of(r), parts_of(r) == 1 ? "" : "s", (double)b->bytes / 1e6);
+    if (b->kind == BACKUP_WHOLE) fprintf(to, ", %s", keys_text(manifest_keys(&b->manifest)).text);
     fprintf(to, "%s\n",
             r->at_us > b->until_us && b->kind == BACKUP_WHOLE ? ", and its archive" : "");
+    for (size_t i = 1; i < r->count; i++)
+        fprintf(to, "and    %s/%s\n", r->repositories[i].store.root,
+                newest_of(&r->repositories[i])->name);
     if (b->kind == BACKUP_DIRECTORY)
         fprintf(
             to,
@@ -260,10 +271,12 @@ static void show_plan(const struct restore *r)
         fprintf(to, "with   functions, indexes, workspaces and history%s\n",
                 r->data_only ? ""
                 : r->merges  ? "; users; each only if the target lacks it"
-                             : "; users that the target lacks; settings of the cluster");
+                : b->manifest.settings.len > 0
+                    ? "; users that the target lacks; settings of the cluster"
+                    : "; users that the target lacks");
     if (r->live > 0)
-        fprintf(to, "%s %llu keys of the target\n", r->replaces ? "DELETES" : "keeps ",
-                (unsigned long long)r->live);
+        fprintf(to, "%s %s of the target\n", r->replaces ? "DELETES" : "keeps ",
+                keys_text(r->live).text);
     (void)fflush(to);
 }
 
@@ -280,10 +293,10 @@ static enum cli_exit download(struct restore *r)
         char folder[STORE_PATH_BYTES], from[32];
         snprintf(folder, sizeof folder, "%s/%zu", r->work.root, i);
         code = store_open(&to, folder);
+        to.is_temporary = true;
         if (code == CLI_OK)
             code = stage_download(&r->repositories[i],
-                                  i == 0 ? r->backup : (void *)r->repositories[i].backups.data, 0,
-                                  &to, 0);
+                                  i == 0 ? r->backup : newest_of(&r->repositories[i]), 0, &to, 0);
         if (code == CLI_OK &&
             moon_ask((const char *const[]){"--log-repair", "no", "--check-log", folder, NULL}, from,
                      sizeof from) == CLI_UNHEALTHY)
@@ -387,6 +400,7 @@ static enum cli_exit work(struct restore *r)
     snprintf(spool, sizeof spool, "%s/history", folder);
     cli_catch_stop();
     enum cli_exit code = store_open(&r->work, folder);
+    r->work.is_temporary = true;
     r->load.spool = fopen(spool, "w+e");
     if (r->load.spool == NULL)
         code = cli_fail(CLI_FAILED, NULL, "restore: cannot create %s: %s", spool, strerror(errno));

@@ -8,6 +8,7 @@
 #include <unistd.h>
 
 #include "cli/moon.h"
+#include "shard/base/cpu.h"
 
 #define PENDING_BYTES (8u << 20)
 
@@ -211,20 +212,56 @@ static enum cli_exit tell_failure(struct scratch *s, int status)
                         : "the scratch node ended without a word; is there enough memory?");
 }
 
+/* Each shard decodes every log that has some of its slots, so more shards than logs only repeat work. */
+static uint32_t shards_for(const char *folder)
+{
+    char path[STORE_PATH_BYTES + 32];
+    struct buf ranges = {.tag = MEM_CONN};
+    struct log_facts facts;
+    cpu_set_t cpus;
+    uint32_t logs = 1, usable = cpu_usable(&cpus);
+    snprintf(path, sizeof path, "%s/log/MANIFEST", folder);
+    const char *manifest = cli_read_file(path);
+    if (manifest == NULL || !journal_ranges(bytes_of(manifest), &ranges, &facts)) ranges.len = 0;
+    EACH_IN (const struct log_range, r, &ranges) {
+        if (r->log >= logs) logs = r->log + 1u;
+    }
+    buf_free(&ranges);
+    return logs < usable ? logs : usable;
+}
+
 enum cli_exit scratch_start(struct scratch *s, const char *folder, int64_t until_us)
 {
-    char until[32];
+    char until[32], shards[16];
     *s = (struct scratch){.peer = PEER("restore"),
                           .folder_fd = open(folder, O_RDONLY | O_DIRECTORY | O_CLOEXEC)};
     snprintf(s->log, sizeof s->log, "%s/server.log", folder);
     snprintf(s->socket, sizeof s->socket, "/proc/self/fd/%d/socket",
              s->folder_fd); /* A socket's path must be short. */
     snprintf(until, sizeof until, "%lld", (long long)until_us);
+    snprintf(shards, sizeof shards, "%u", shards_for(folder));
     s->peer.target = (struct target){.socket = s->socket, .host = "", .timeout_s = 0};
-    s->pid = moon_start((const char *const[]){
-        "--dir", folder, "--port", "0", "--unixsocket", "socket", "--logfile", "server.log",
-        "--save", "", "--import-mode", "yes", "--auto-aof-rewrite-percentage", "0",
-        "--log-discard-after", until, NULL});
+    s->pid = moon_start((const char *const[]){"--dir",
+                                              folder,
+                                              "--port",
+                                              "0",
+                                              "--unixsocket",
+                                              "socket",
+                                              "--logfile",
+                                              "server.log",
+                                              "--save",
+                                              "",
+                                              "--import-mode",
+                                              "yes",
+                                              "--auto-aof-rewrite-percentage",
+                                              "0",
+                                              "--log-discard-after",
+                                              until,
+                                              "--shards",
+                                              shards,
+                                              "--rdbcompression",
+                                              "no",
+                                              NULL});
     if (s->pid < 0) return CLI_FAILED;
     for (; !cli_interrupted; cli_sleep(0.005)) {
         int status = 0;

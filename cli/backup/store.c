@@ -104,7 +104,7 @@ static bool write_all(int fd, struct bytes data)
         if (n < 0 && errno != EINTR) return false;
         if (n > 0) done += (size_t)n;
     }
-    return fdatasync(fd) == 0;
+    return true;
 }
 
 enum cli_exit store_put(struct store *s, const char *path, struct bytes data)
@@ -113,8 +113,8 @@ enum cli_exit store_put(struct store *s, const char *path, struct bytes data)
     struct file_path file = file_of(s, path), fresh = file_of(s, store_path("%s.tmp", path).text);
     make_folders_of(file);
     int fd = open(fresh.text, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0640);
-    bool ok = fd >= 0 && write_all(fd, data) && rename(fresh.text, file.text) == 0 &&
-              sync_folder_of(file);
+    bool ok = fd >= 0 && write_all(fd, data) && (s->is_temporary || fdatasync(fd) == 0) &&
+              rename(fresh.text, file.text) == 0 && (s->is_temporary || sync_folder_of(file));
     if (!ok) (void)fail(s, "write", file.text);
     if (fd >= 0) (void)close(fd);
     if (!ok) (void)unlink(fresh.text);

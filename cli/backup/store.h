@@ -26,6 +26,7 @@ extern struct s3_options s3_options;
 struct store {
     char root[STORE_PATH_BYTES / 2]; /* as it was given, without a slash at its end */
     struct s3 *s3;                   /* NULL: a folder */
+    bool is_temporary;               /* Files are not synced to disk. */
     char why[1536];
     const char *next_step;
 };

@@ -159,28 +159,36 @@ static struct bytes name_in(const struct resp_value *entry)
     return entry->count > 0 ? entry->items[1].text : entry->text;
 }
 
-static void name_surplus(struct pair *p, const struct bytes *words, uint32_t count,
-                         const char *kind, struct buf *said)
+static bool has_name(const struct resp_value *list, struct bytes name)
+{
+    for (uint32_t i = 0; i < list->count; i++)
+        if (bytes_equal(name_in(&list->items[i]), name)) return true;
+    return false;
+}
+
+static void compare_names(struct pair *p, const struct bytes *words, uint32_t count,
+                          const char *kind, bool names_missing, struct buf *said)
 {
     const struct resp_value *theirs = ask_source(p, words, count);
     const struct resp_value *ours = sink_call(p->target, p->target->lanes, 0, words, count);
-    for (uint32_t i = 0; theirs->type != RESP_ERROR && i < ours->count; i++) {
-        struct bytes name = name_in(&ours->items[i]);
-        uint32_t at = 0;
-        while (at < theirs->count && !bytes_equal(name_in(&theirs->items[at]), name))
-            at++;
-        if (at == theirs->count)
+    for (uint32_t i = 0; theirs->type != RESP_ERROR && i < ours->count; i++)
+        if (!has_name(theirs, name_in(&ours->items[i])))
             buf_addf(said,
                      "WARNING: the target has the %s %.*s, which the source lacks: delete it "
                      "unless it is meant to stay\n",
-                     kind, BYTES_ARG(name));
-    }
+                     kind, BYTES_ARG(name_in(&ours->items[i])));
+    for (uint32_t i = 0; names_missing && i < theirs->count; i++)
+        if (!has_name(ours, name_in(&theirs->items[i])))
+            buf_addf(said, "WARNING: the %s %.*s of the source has not come along\n", kind,
+                     BYTES_ARG(name_in(&theirs->items[i])));
 }
 
-void compare_definitions(struct peer *source, struct sink *target, struct buf *said)
+void compare_definitions(struct peer *source, struct sink *target, bool names_missing,
+                         struct buf *said)
 {
     struct pair p = {.source = source, .target = target};
-    name_surplus(&p, (const struct bytes[]){BYTES_LIT("FUNCTION"), BYTES_LIT("LIST")}, 2, "library",
-                 said);
-    name_surplus(&p, (const struct bytes[]){BYTES_LIT("FT._LIST")}, 1, "index", said);
+    compare_names(&p, (const struct bytes[]){BYTES_LIT("FUNCTION"), BYTES_LIT("LIST")}, 2,
+                  "library", names_missing, said);
+    compare_names(&p, (const struct bytes[]){BYTES_LIT("FT._LIST")}, 1, "index", names_missing,
+                  said);
 }

@@ -11,7 +11,8 @@ struct comparison {
 };
 /* Adds to *c. With seconds > 0 it looks at random keys for so long, and leaves the contents of large values out; else at all keys. */
 void compare_keys(struct peer *source, struct sink *target, double seconds, struct comparison *c);
-/* Adds a warning for each library and each index of database 0 that only the target has. */
-void compare_definitions(struct peer *source, struct sink *target, struct buf *said);
+/* Adds a warning for each library and each index of database 0 that only the target has, and with names_missing for those that it lacks. */
+void compare_definitions(struct peer *source, struct sink *target, bool names_missing,
+                         struct buf *said);
 
 #endif

@@ -76,14 +76,14 @@ static enum cli_exit verify(struct import *im, bool compares_all, struct buf *sa
         compare_keys(&f->peer, target, compares_all ? 0 : seconds, &c);
         if (f->peer.failure != CLI_OK) trouble = f->peer.why;
     }
-    compare_definitions(&((struct feed **)(void *)im->feeds.data)[0]->peer, target, said);
+    compare_definitions(&((struct feed **)(void *)im->feeds.data)[0]->peer, target, true, said);
     double found = (double)sink_count_keys(target);
     if (!sink_is_ok(target)) trouble = target->entry.why;
     buf_addf(said,
-             "the source has %.0f keys and the target %.0f; of %llu that were compared %llu "
+             "the source has %s and the target %.0f; of %llu that were compared %llu "
              "differ%s%s\n",
-             keys, found, (unsigned long long)c.compared, (unsigned long long)c.differing,
-             c.differing > 0 ? ", such as " : "", c.example);
+             keys_text((uint64_t)keys).text, found, (unsigned long long)c.compared,
+             (unsigned long long)c.differing, c.differing > 0 ? ", such as " : "", c.example);
     if (refused > 0)
         buf_addf(said, "%llu commands were refused by the target, and skipped\n",
                  (unsigned long long)refused);

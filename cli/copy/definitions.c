@@ -23,16 +23,31 @@ static bool says(struct bytes error, const char *words)
     return memmem(error.data, error.len, words, strlen(words)) != NULL;
 }
 
-bool definition_call(struct sink *s, uint32_t db, const struct bytes *argv, uint32_t argc)
+static bool was_done(const struct resp_value *reply)
 {
     static const char *const done[] = {"already exists", "not found",    "nknown index",
                                        "nknown Index",   "o such index", "does not exist",
                                        "Duplicate field"};
-    const struct resp_value *reply = sink_call(s, s->lanes, db, argv, argc);
     for (size_t i = 0; i < COUNT_OF(done) && reply->type == RESP_ERROR; i++)
-        if (says(reply->text, done[i])) return false;
+        if (says(reply->text, done[i])) return true;
+    return false;
+}
+
+bool definition_call(struct sink *s, uint32_t db, const struct bytes *argv, uint32_t argc)
+{
+    const struct resp_value *reply = sink_call(s, s->lanes, db, argv, argc);
+    if (was_done(reply)) return false;
     sink_expect(s, reply, argv[0]);
     return true;
+}
+
+struct bytes definition_try(struct sink *s, uint32_t db, const struct bytes *argv, uint32_t argc)
+{
+    const struct resp_value *reply = sink_call(s, s->lanes, db, argv, argc);
+    if (reply->type != RESP_ERROR || was_done(reply)) return BYTES_LIT("");
+    if (sink_error_is_final(reply->text)) return reply->text;
+    sink_expect(s, reply, argv[0]);
+    return BYTES_LIT("");
 }
 
 /* An index that was told to skip the keys before it has to find the restored ones. */

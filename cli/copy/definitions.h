@@ -29,5 +29,7 @@ void definition_extend(struct sink *s, const struct unit *u, uint32_t known);
 void library_load(struct sink *s, struct bytes code);
 /* For a command that may have been run already on behalf of another group. Returns false if it was. */
 bool definition_call(struct sink *s, uint32_t db, const struct bytes *argv, uint32_t argc);
+/* The same, but if the target cannot take the command at all, this returns its error instead of failing the sink. */
+struct bytes definition_try(struct sink *s, uint32_t db, const struct bytes *argv, uint32_t argc);
 
 #endif

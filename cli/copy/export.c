@@ -160,14 +160,14 @@ static enum cli_exit add_all(struct export *e)
 
 static void report(const struct export *e)
 {
-    printf("%s: %llu keys\n", e->words[1], (unsigned long long)e->keys);
+    printf("%s: %s\n", e->words[1], keys_text(e->keys).text);
     EACH_IN (const struct kind, k, &e->kinds) {
         if (is_private(k->name))
-            fprintf(stderr, "left out, since only Moon has the type %s: %llu keys, such as %s\n",
-                    k->name, (unsigned long long)k->count, k->example);
+            fprintf(stderr, "left out, since only Moon has the type %s: %s, such as %s\n", k->name,
+                    keys_text(k->count).text, k->example);
         else
-            fprintf(stderr, "%llu keys, such as %s, need %s%s to load\n",
-                    (unsigned long long)k->count, k->example,
+            fprintf(stderr, "%s, such as %s, need%s %s%s to load\n", keys_text(k->count).text,
+                    k->example, k->count == 1 ? "s" : "",
                     k->name[0] != 0 ? "a Redis with the module type " : "a Redis newer than 7.2",
                     k->name);
     }

@@ -21,6 +21,7 @@ static void start_feed(struct import *im, const struct target *at, const struct 
     *f->follower = (struct follower){.to = im->target.target,
                                      .slots = *slots,
                                      .from_cluster = im->from_cluster,
+                                     .from_moon = im->from_moon,
                                      .skips_refused = im->skips_refused};
     for (size_t i = 0; i < COUNT_OF(slots->bits); i++)
         f->follower->overwrites |= (slots->bits[i] & im->copied.bits[i]) != 0;

@@ -5,6 +5,7 @@
 
 #include "cli/backup/store.h"
 #include "cli/copy/definitions.h"
+#include "cli/copy/indexes.h"
 #include "cli/copy/replay.h"
 #include "shard/base/xxh3.h"
 #include "shard/resp/parse.h"
@@ -77,6 +78,7 @@ static void take(struct session *s, enum rdb_what what, struct buf *args)
     const struct rdb_file *file = &s->snapshot.file;
     struct unit u;
     if (what == RDB_FUNCTIONS) library_load(s->replay.sink, file->value);
+    if (what == RDB_COMMANDS) indexes_load(s->replay.sink, file->value, s->f->overwrites);
     if (what == RDB_ABOUT && bytes_is(file->key, UNIT_FIELD) &&
         unit_of_field(file->value, args, &u)) {
         /* The source may have made the index anew since the last copy, with other fields. */
@@ -90,7 +92,7 @@ static void take(struct session *s, enum rdb_what what, struct buf *args)
         return;
     if (s->f->overwrites)
         buf_add(&s->copied, &(uint64_t){hash_of(file->db, file->key)}, sizeof(uint64_t));
-    sink_restore(s->replay.sink, &s->snapshot, true);
+    sink_replace(s->replay.sink, &s->snapshot);
     if (++s->f->keys % 1024 == 0) snapshot_keep_alive(&s->snapshot);
 }
 
@@ -243,10 +245,11 @@ static bool run_session(struct session *s)
 static void *follow(void *follower)
 {
     struct follower *f = follower;
-    struct session s = {.f = f,
-                        .source = PEER("import"),
-                        .copied.tag = MEM_CONN,
-                        .replay = {.slots = f->slots, .from_cluster = f->from_cluster}};
+    struct session s = {
+        .f = f,
+        .source = PEER("import"),
+        .copied.tag = MEM_CONN,
+        .replay = {.slots = f->slots, .from_cluster = f->from_cluster, .from_moon = f->from_moon}};
     replay_init(&s.replay);
     arena_init(&s.args);
     while (!f->stops && run_session(&s) && !f->stops)

@@ -11,7 +11,7 @@ enum follower_state { FOLLOWER_CONNECTS, FOLLOWER_COPIES, FOLLOWER_STREAMS, FOLL
 struct follower {
     /* Fixed when it starts. */
     struct slot_set slots;
-    bool from_cluster, skips_refused;
+    bool from_cluster, from_moon, skips_refused;
     bool overwrites; /* The target may have keys of these slots. */
 
     pthread_mutex_t lock; /* of the next five */

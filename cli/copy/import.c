@@ -164,7 +164,7 @@ static bool look(struct following *w, bool compares_all, enum cli_exit *code_out
     if (lag > NEAR_BYTES || w->was_near) return false;
     w->was_near = true;
     cli_progress_end();
-    printf("%llu keys are copied, and changes follow.%s\n", (unsigned long long)keys,
+    printf("copied %s, and changes follow.%s\n", keys_text(keys).text,
            im->cuts_over ? "" : " `moonctl import cutover` ends that.");
     (void)fflush(stdout);
     if (im->cuts_over)

@@ -5,6 +5,7 @@
 
 #include "cli/backup/store.h"
 #include "cli/copy/definitions.h"
+#include "cli/copy/indexes.h"
 #include "shard/base/num.h"
 #include "shard/base/xxh3.h"
 
@@ -291,14 +292,13 @@ static void flush(struct replay *r, const struct bytes *argv, uint32_t argc)
     }
 }
 
-static bool is_dropped(struct bytes name)
+static bool is_dropped(const struct replay *r, struct bytes name)
 {
     static const char *const names[] = {"PING",    "REPLCONF", "MULTI",  "EXEC",
                                         "PUBLISH", "SPUBLISH", "SCRIPT", "CLUSTER"};
     for (size_t i = 0; i < COUNT_OF(names); i++)
         if (bytes_is(name, names[i])) return true;
-    return fields_skip(&name, "FT.") ||
-           fields_skip(&name, "_FT."); /* Moon says its indexes by units. */
+    return r->from_moon && fields_skip(&name, "FT."); /* Moon sends its indexes as units. */
 }
 
 static void take_record(struct replay *r, struct bytes record)
@@ -328,7 +328,7 @@ void replay_command(struct replay *r, const struct bytes *argv, uint32_t argc)
         flush(r, argv, argc);
     } else if (bytes_is(argv[0], "FUNCTION")) {
         (void)definition_call(r->sink, 0, argv, argc);
-    } else if (!is_dropped(argv[0])) {
+    } else if (!is_dropped(r, argv[0]) && !indexes_replay(r->sink, r->db, argv, argc)) {
         send_with_keys(r, argv, argc);
     }
 }

@@ -10,7 +10,7 @@ struct replay {
     struct sink *sink;
     struct slot_set
         slots; /* of the source. Commands about others belong to a move, and are dropped. */
-    bool from_cluster;
+    bool from_cluster, from_moon;
     uint32_t db;
 
     struct buf shapes, indexes, keys, args;

@@ -1,15 +1,27 @@
 #include "cli/copy/sink.h"
 
+#include <stdio.h>
+
 #include "shard/base/num.h"
 
 #define SEND_BYTES (64u << 10)
 #define UNANSWERED_MAX 8192u
+#define BATCH_BYTES (32u << 10) /* The target serves nobody else while it loads a batch. */
 #define KEY_BYTES_SHOWN 64u
 #define REPLY_S_MIN 120.0 /* A large value, or a disk that is behind, takes its time. */
+
+static const struct bytes load_command = {(const uint8_t *)"BACKUP.LOAD", sizeof "BACKUP.LOAD" - 1};
 
 struct bytes number_text(char text[static 24], int64_t n)
 {
     return bytes_view(text, num_format_i64(text, n));
+}
+
+struct keys_text keys_text(uint64_t count)
+{
+    struct keys_text t;
+    snprintf(t.text, sizeof t.text, "%llu key%s", (unsigned long long)count, count == 1 ? "" : "s");
+    return t;
 }
 
 static void take_failure(struct sink *s, const struct peer *p)
@@ -42,7 +54,7 @@ struct sink *sink_open(const struct peer *like)
     uint32_t slots = 0;
     s->entry = (struct peer){.verb = like->verb, .target = like->target, .link.fd = -1};
     s->entry.target.db = 0;
-    s->payload.tag = MEM_CONN;
+    s->payload.tag = s->batch.text.tag = s->batch.lengths.tag = MEM_CONN;
     (void)peer_connect(&s->entry);
     s->members = members_read(&s->entry, false);
     s->may_pass = !sink_is_ok(s);
@@ -69,6 +81,8 @@ void sink_close(struct sink *s)
     members_free(&s->members);
     peer_close(&s->entry);
     buf_free(&s->payload);
+    buf_free(&s->batch.text);
+    buf_free(&s->batch.lengths);
     mem_free(MEM_CONN, s, sizeof *s);
 }
 
@@ -81,28 +95,37 @@ static bool is_one_of(struct bytes word, const char *list)
     return false;
 }
 
-static void take_error(struct sink *s, struct bytes error, struct bytes what)
+static bool may_pass(struct bytes error)
 {
-    struct bytes rest = error, code = fields_cut(&rest, ' ');
-    bool passes = is_one_of(code, "MOVED ASK TRYAGAIN CLUSTERDOWN LOADING READONLY NOREPLICAS "
-                                  "NOQUORUM MASTERDOWN UNBLOCKED IOERR BUSY");
+    return is_one_of(fields_cut(&error, ' '),
+                     "MOVED ASK TRYAGAIN CLUSTERDOWN LOADING READONLY NOREPLICAS "
+                     "NOQUORUM MASTERDOWN UNBLOCKED IOERR BUSY");
+}
+
+bool sink_error_is_final(struct bytes error)
+{
+    return !may_pass(error) && !is_one_of(fields_cut(&error, ' '), "OOM MISCONF NOPERM");
+}
+
+static void take_error(struct sink *s, struct bytes error, struct bytes what, bool is_batch)
+{
+    struct bytes rest = error;
     if (!sink_is_ok(s)) return;
-    if (bytes_is(code, "BUSYKEY")) {
-        s->kept++;
-    } else if (s->skips_refused && !passes && !is_one_of(code, "OOM MISCONF NOPERM")) {
+    if (s->skips_refused && sink_error_is_final(error)) {
         s->refused++;
-    } else {
-        s->may_pass = passes;
-        (void)peer_fail(&s->entry, peer_exit_of(error),
-                        bytes_is(code, "OOM") ? "Give the target more memory, or more primaries."
-                                              : NULL,
-                        "the target refuses %.*s: %.*s", BYTES_ARG(what), BYTES_ARG(error));
+        return;
     }
+    s->may_pass = may_pass(error);
+    (void)peer_fail(&s->entry, peer_exit_of(error),
+                    fields_skip(&rest, "OOM ") ? "Give the target more memory, or more primaries."
+                                               : NULL,
+                    "the target refuses %.*s%s: %.*s", BYTES_ARG(what),
+                    is_batch ? " or another key of its slot" : "", BYTES_ARG(error));
 }
 
 void sink_expect(struct sink *s, const struct resp_value *reply, struct bytes what)
 {
-    if (reply->type == RESP_ERROR) take_error(s, reply->text, what);
+    if (reply->type == RESP_ERROR) take_error(s, reply->text, what, false);
 }
 
 static void read_replies(struct sink *s, struct lane *l, uint32_t left)
@@ -110,27 +133,22 @@ static void read_replies(struct sink *s, struct lane *l, uint32_t left)
     struct bytes reply;
     if (!peer_flush(l->peer)) take_failure(s, l->peer);
     for (; l->unanswered > left && sink_is_ok(s); l->unanswered--) {
-        struct bytes key = bytes_view(l->keys.data + l->keys_read + 1, l->keys.data[l->keys_read]);
-        l->keys_read += 1 + key.len;
+        const uint8_t *note = l->keys.data + l->keys_read;
+        struct bytes key = bytes_view(note + 2, note[1]);
+        bool is_batch = note[0] != 0;
+        l->keys_read += 2 + key.len;
+        uint64_t kept;
         if (!peer_read_bytes(l->peer, &reply))
             take_failure(s, l->peer);
+        else if (is_batch && reply.data[0] == ':' &&
+                 num_parse_u64(bytes_view(reply.data + 1, reply.len - 3), &kept))
+            s->kept += kept;
         else if (reply.data[0] == '-')
-            take_error(s, bytes_view(reply.data + 1, reply.len - 3), key);
+            take_error(s, bytes_view(reply.data + 1, reply.len - 3), key, is_batch);
     }
     if (l->keys_read < l->keys.len / 2 + 1) return;
     buf_consume(&l->keys, l->keys_read);
     l->keys_read = 0;
-}
-
-bool sink_drain(struct sink *s)
-{
-    EACH_LANE (l, s) {
-        if (!peer_flush(l->peer)) take_failure(s, l->peer);
-    }
-    EACH_LANE (l, s) {
-        read_replies(s, l, 0);
-    }
-    return sink_is_ok(s);
 }
 
 /* ---- commands */
@@ -139,6 +157,7 @@ static void queue(struct lane *l, struct bytes what, const struct bytes *argv, u
 {
     uint8_t len = what.len < KEY_BYTES_SHOWN ? (uint8_t)what.len : KEY_BYTES_SHOWN;
     link_add(&l->peer->link, argv, argc);
+    buf_add_byte(&l->keys, argv[0].data == load_command.data);
     buf_add_byte(&l->keys, len);
     buf_add(&l->keys, what.data, len);
     l->unanswered++;
@@ -184,19 +203,63 @@ void sink_send(struct sink *s, uint32_t db, struct bytes key, const struct bytes
     send_about(s, sink_lane(s, key), db, key, argv, argc);
 }
 
-void sink_restore(struct sink *s, const struct snapshot *from, bool replaces)
+void sink_replace(struct sink *s, const struct snapshot *from)
 {
     const struct rdb_file *f = &from->file;
     snapshot_payload(from, &s->payload);
-    struct bytes words[6] = {BYTES_LIT("RESTORE"), f->key,
-                             NUMBER(f->expire_ms < 0    ? 0
-                                    : f->expire_ms == 0 ? 1
-                                                        : f->expire_ms),
-                             buf_bytes(&s->payload)};
-    uint32_t count = 4;
-    if (f->expire_ms >= 0) words[count++] = BYTES_LIT("ABSTTL");
-    if (replaces) words[count++] = BYTES_LIT("REPLACE");
-    sink_send(s, f->db, f->key, words, count);
+    const struct bytes words[] = {BYTES_LIT("RESTORE"),
+                                  f->key,
+                                  NUMBER(f->expire_ms < 0    ? 0
+                                         : f->expire_ms == 0 ? 1
+                                                             : f->expire_ms),
+                                  buf_bytes(&s->payload),
+                                  BYTES_LIT("REPLACE"),
+                                  BYTES_LIT("ABSTTL")};
+    sink_send(s, f->db, f->key, words, f->expire_ms >= 0 ? 6 : 5);
+}
+
+static void send_batch(struct sink *s)
+{
+    struct batch *b = &s->batch;
+    struct bytes *words = (void *)b->lengths.data;
+    uint32_t count = (uint32_t)(b->lengths.len / sizeof *words);
+    if (count == 0) return;
+    const uint8_t *at = b->text.data;
+    for (uint32_t i = 1; i < count; at += words[i++].len)
+        words[i].data = at;
+    send_about(s, &s->lanes[s->lane_of[b->slot]], b->db, words[1], words, count);
+    b->text.len = b->lengths.len = 0;
+}
+
+void sink_load(struct sink *s, const struct snapshot *from, uint32_t slot)
+{
+    const struct rdb_file *f = &from->file;
+    struct batch *b = &s->batch;
+    if (b->slot != slot || b->db != f->db || b->text.len + from->value.len > BATCH_BYTES)
+        send_batch(s);
+    b->slot = slot;
+    b->db = f->db;
+    if (b->lengths.len == 0) buf_add(&b->lengths, &load_command, sizeof load_command);
+    struct bytes expiry = f->expire_ms < 0 ? BYTES_LIT("") : NUMBER(f->expire_ms);
+    const struct bytes lengths[] = {
+        {.len = f->key.len}, {.len = expiry.len}, {.len = 1 + from->value.len}};
+    buf_add(&b->lengths, lengths, sizeof lengths);
+    buf_add_bytes(&b->text, f->key);
+    buf_add_bytes(&b->text, expiry);
+    buf_add_byte(&b->text, from->type);
+    buf_add_bytes(&b->text, from->value);
+}
+
+bool sink_drain(struct sink *s)
+{
+    send_batch(s);
+    EACH_LANE (l, s) {
+        if (!peer_flush(l->peer)) take_failure(s, l->peer);
+    }
+    EACH_LANE (l, s) {
+        read_replies(s, l, 0);
+    }
+    return sink_is_ok(s);
 }
 
 void sink_apply(struct sink *s, const struct unit *u)

@@ -10,9 +10,14 @@
 struct lane {
     struct peer *peer;
     uint32_t db, unanswered;
-    struct buf
-        keys; /* For errors, the start of the key of each unanswered command, behind its length. */
+    /* For each unanswered command: whether it is a batch, a length, and the start of its key, for errors. */
+    struct buf keys;
     size_t keys_read;
+};
+struct batch {          /* keys of one slot and database that sink_load() has not sent yet */
+    struct buf text;    /* the arguments of BACKUP.LOAD, one after the other */
+    struct buf lengths; /* a struct bytes for each, whose data is set when they are sent */
+    uint32_t db, slot;
 };
 struct sink {
     struct peer entry; /* The failures of all lanes stick to this one. */
@@ -21,10 +26,11 @@ struct sink {
     size_t count;
     uint16_t lane_of[SLOT_COUNT];
     struct buf payload;
+    struct batch batch;
     bool skips_refused; /* A command that the target does not take is counted instead. */
     bool
         may_pass; /* The failure may be over at the next try: a lost connection, a failover, a slot that has moved. */
-    uint64_t kept, refused;  /* RESTOREs of keys that were there; commands that were skipped */
+    uint64_t kept, refused;  /* keys of sink_load() that were there; commands that were skipped */
     void (*tick)(void *ctx); /* NULL, or called now and then during long work */
     void *tick_ctx;
 };
@@ -42,7 +48,10 @@ void sink_send(struct sink *s, uint32_t db, struct bytes key, const struct bytes
                uint32_t argc);
 void sink_send_to(struct sink *s, struct lane *l, uint32_t db, const struct bytes *argv,
                   uint32_t argc);
-void sink_restore(struct sink *s, const struct snapshot *from, bool replaces);
+/* Both queue the last key of a snapshot. The first replaces a key that exists. The second keeps it, and sends runs of one slot as
+ * one command, which is much faster; only sink_drain() makes sure that they are sent. */
+void sink_replace(struct sink *s, const struct snapshot *from);
+void sink_load(struct sink *s, const struct snapshot *from, uint32_t slot);
 void sink_apply(struct sink *s, const struct unit *u); /* one about a key */
 bool sink_drain(struct sink *s);                       /* Waits for all replies. */
 /* Drains the lane, sends one command and returns its reply, which may be an error. It lasts until the lane's next call. */
@@ -52,6 +61,8 @@ const struct resp_value *sink_call(struct sink *s, struct lane *l, uint32_t db,
     sink_call(s, l, db, (const struct bytes[]){__VA_ARGS__},                                       \
               sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
 struct lane *sink_lane(struct sink *s, struct bytes key);
+/* Tells whether an error is about the command itself, and not about the state of the target or the rights of the user. */
+bool sink_error_is_final(struct bytes error);
 /* Makes an error reply the sink's failure. `what` names the key or the definition. */
 void sink_expect(struct sink *s, const struct resp_value *reply, struct bytes what);
 
@@ -61,6 +72,11 @@ typedef bool sink_deletes(void *ctx, uint32_t db, struct bytes key);
 uint64_t sink_scan(struct sink *s, struct bytes prefix, sink_deletes *deletes, void *ctx);
 /* The databases that have keys, by INFO, as bits. */
 void databases_of(struct bytes info, uint64_t out[static 4]);
+
+struct keys_text {
+    char text[32];
+};
+struct keys_text keys_text(uint64_t count); /* "1 key", "2 keys" */
 
 struct bytes number_text(char text[static 24], int64_t n);
 #define NUMBER(n) number_text((char[24]){0}, (int64_t)(n))

@@ -1,9 +1,12 @@
 /* Before an import begins: what of the source will not come along, and whether the target can take the rest. Nothing is changed, except
- * that a value of each type of a module is tried on the target under a name of its own. */
+ * that each library, each index and a value of each type of a module is tried on the target, and removed again. */
 #include <stdio.h>
 
 #include "cli/backup/store.h"
+#include "cli/copy/compare.h"
+#include "cli/copy/definitions.h"
 #include "cli/copy/import.h"
+#include "cli/copy/indexes.h"
 
 #define PROBE_KEY "{moonctl-import}:probe"
 
@@ -99,22 +102,100 @@ static void print_names(const char *what, const struct resp_value *names, const 
     if (count > 0) putchar('\n');
 }
 
-/* Returns the number of keys that the target cannot load. */
+/* An earlier import has loaded the library, and this one replaces it. */
+static bool is_loaded(struct bytes error)
+{
+    return fields_skip(&error, "ERR Library '") &&
+           memmem(error.data, error.len, "already exists", 14) != NULL;
+}
+
+/* Returns the number of libraries that the target refuses. */
+static uint64_t print_refused_libraries(struct survey *s)
+{
+    const struct resp_value *all = PEER_TRY(&s->im->source, "FUNCTION", "LIST", "WITHCODE");
+    uint64_t refused = 0;
+    for (uint32_t i = 0; i < all->count && sink_is_ok(s->target); i++) {
+        struct bytes name = fields_get(&all->items[i], "library_name")->text;
+        const struct resp_value *reply =
+            SINK_CALL(s->target, s->target->lanes, 0, BYTES_LIT("FUNCTION"), BYTES_LIT("LOAD"),
+                      fields_get(&all->items[i], "library_code")->text);
+        if (reply->type != RESP_ERROR) {
+            (void)definition_call(
+                s->target, 0,
+                (const struct bytes[]){BYTES_LIT("FUNCTION"), BYTES_LIT("DELETE"), name}, 3);
+        } else if (sink_error_is_final(reply->text) && !is_loaded(reply->text)) {
+            printf("  the library %.*s: %.*s\n", BYTES_ARG(name), BYTES_ARG(reply->text));
+            refused++;
+        }
+    }
+    return refused;
+}
+
+/* Only a snapshot has the whole definitions of Redis's indexes. They stand before its keys, so the rest of it is not read. */
+static void read_indexes(const struct peer *source, struct buf *commands_out)
+{
+    struct peer p = {.verb = source->verb, .target = source->target, .link.fd = -1};
+    struct snapshot snapshot = {.peer = &p};
+    cli_progress("reading the search indexes from a snapshot of %s", source->address);
+    enum rdb_what what =
+        peer_connect(&p) && snapshot_open(&snapshot, &p, NULL) ? RDB_ABOUT : RDB_BAD;
+    while (what != RDB_BAD && what != RDB_KEY && what != RDB_END)
+        if ((what = snapshot_next(&snapshot)) == RDB_COMMANDS)
+            buf_add_bytes(commands_out, snapshot.file.value);
+    cli_progress_end();
+    if (p.failure != CLI_OK) fprintf(stderr, "the search indexes cannot be examined: %s\n", p.why);
+    snapshot_close(&snapshot);
+    peer_close(&p);
+}
+
+static void print_refused_indexes(struct survey *s)
+{
+    const struct resp_value *all = PEER_TRY(&s->im->source, "FT._LIST");
+    struct buf commands = {.tag = MEM_CONN}, words = {.tag = MEM_CONN};
+    if (all->count == 0) return;
+    bool *tried = mem_zalloc(MEM_CONN, all->count);
+    (void)fflush(stdout);
+    read_indexes(&s->im->source, &commands);
+    struct bytes rest = buf_bytes(&commands);
+    for (uint32_t argc; (argc = rdb_take_command(&rest, &words)) > 0;) {
+        const struct bytes *argv = (const void *)words.data;
+        if (argc < 2 || !bytes_is(argv[0], "FT.CREATE")) continue;
+        struct bytes error = indexes_try(s->target, argv, argc);
+        if (error.len > 0)
+            printf("  the search index %.*s: %.*s\n", BYTES_ARG(argv[1]), BYTES_ARG(error));
+        for (uint32_t i = 0; i < all->count; i++)
+            tried[i] |= bytes_equal(all->items[i].text, argv[1]);
+    }
+    for (uint32_t i = 0; i < all->count; i++)
+        if (!tried[i])
+            printf("  the search index %.*s: Moon cannot read its definition\n",
+                   BYTES_ARG(all->items[i].text));
+    mem_free(MEM_CONN, tried, all->count);
+    buf_free(&commands);
+    buf_free(&words);
+}
+
+/* Returns the number of keys and libraries that the target cannot load. */
 static uint64_t print_left_behind(struct survey *s)
 {
     struct peer *p = &s->im->source;
     uint64_t keys = 0;
     puts("These do not come along:\n  settings, the script cache and messages of channels");
     print_names("  the users", PEER_TRY(p, "ACL", "USERS"), "default");
-    if (!s->im->from_moon) print_names("  the search indexes", PEER_TRY(p, "FT._LIST"), "");
+    if (!s->im->from_moon) print_refused_indexes(s);
+    if (!s->im->from_moon) keys += print_refused_libraries(s);
     if (s->im->from_moon && PEER_TRY(p, "TEMPORAL.RULES")->count > 0)
         puts("  the history of keys so far; the target records its own");
     EACH_IN (const struct module_type, t, &s->types) {
         if (!t->loads)
-            printf("  %llu keys of the type %s, such as %s\n", (unsigned long long)t->keys, t->name,
+            printf("  %s of the type %s, such as %s\n", keys_text(t->keys).text, t->name,
                    t->example);
         keys += t->loads ? 0 : t->keys;
     }
+    struct buf surplus = {.tag = MEM_CONN};
+    compare_definitions(p, s->target, false, &surplus);
+    printf("%.*s", BYTES_ARG(buf_bytes(&surplus)));
+    buf_free(&surplus);
     return keys;
 }
 
@@ -135,31 +216,30 @@ static enum cli_exit judge(struct survey *s, size_t primaries)
     struct import *im = s->im;
     uint64_t live = sink_count_keys(s->target);
     if (!sink_is_ok(s->target)) return peer_check(&s->target->entry);
-    printf("from   %s: %zu primar%s, %.0f keys, %.1f MB\ninto   %s: %zu primar%s\n",
-           im->source.address, primaries, primaries == 1 ? "y" : "ies", s->keys, s->bytes / 1e6,
-           s->target->entry.address, s->target->count, s->target->count == 1 ? "y" : "ies");
-    if (live > 0 && im->replaces)
-        printf("REPLACES the %llu keys of the target\n", (unsigned long long)live);
+    printf("from   %s: %zu primar%s, %s, %.1f MB\ninto   %s: %zu primar%s\n", im->source.address,
+           primaries, primaries == 1 ? "y" : "ies", keys_text((uint64_t)s->keys).text,
+           s->bytes / 1e6, s->target->entry.address, s->target->count,
+           s->target->count == 1 ? "y" : "ies");
+    if (live > 0 && im->replaces) printf("REPLACES %s of the target\n", keys_text(live).text);
     uint64_t unloadable = print_left_behind(s);
     (void)fflush(stdout);
+    if (!sink_is_ok(s->target)) return peer_check(&s->target->entry);
     if (live > 0) im->copied = slot_set_all();
     if (live > 0 && !im->replaces)
         return cli_fail(CLI_REFUSED, "--replace makes it a copy of the source all the same.",
-                        "import: the target has %llu keys", (unsigned long long)live);
+                        "import: the target has %s", keys_text(live).text);
     if (live > 0 && !im->replaces_live && !is_a_copy(s->target))
         return cli_fail(CLI_REFUSED,
                         "If they are to be lost, give --replace-live, once and by hand.",
-                        "import: the target is not in import-mode, as after a cutover, so its %llu "
-                        "keys may be the only copy",
-                        (unsigned long long)live);
+                        "import: the target is not in import-mode, as after a cutover, so its "
+                        "keys may be the only copy");
     if (s->other_databases && s->target->members.cluster)
         return cli_fail(
             CLI_REFUSED, "Move those keys, or import into a single node.",
             "import: the source has keys outside database 0, the only one of a cluster");
     if (unloadable > 0 && !im->skips_refused)
         return cli_fail(CLI_REFUSED, "--skip-refused goes on without them.",
-                        "import: Moon cannot load %llu keys of the source",
-                        (unsigned long long)unloadable);
+                        "import: Moon cannot load the keys or libraries that are named above");
     return CLI_OK;
 }
 

@@ -1,5 +1,10 @@
 /* node/backup/read.c: BACKUP.READ, and this folder's worker hooks. Each request reads the WAL
- * files on its own thread, so no shard waits for the disk. */
+ * files on its own thread, so no shard waits for the disk. The worker then sends the reply in
+ * small slices, one in each iteration of its event loop, so that other clients hardly wait. */
+#include <sys/resource.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
 #include "node/backup/backup.h"
 #include "node/config/config.h"
 #include "node/persistence/late_log.h"
@@ -7,8 +12,11 @@
 #include "shard/base/cpu.h"
 #include "shard/rt/inbox.h"
 
-#define REPLY_BYTES (256u << 10) /* A reply ends with the frame that reaches this size. */
-#define AT_ONCE_MAX 16u          /* The maximum number of reading threads per worker. */
+#define REPLY_BYTES (1u << 20) /* A reply ends with the frame that reaches this size. */
+#define SLICE_BYTES (16u << 10)
+#define SLICING_MS_MAX 1000u /* A slower client gets the rest of its reply at once. */
+#define AT_ONCE_MAX 16u      /* The maximum number of jobs per worker. */
+#define READER_TIME_SLICE_NS 20000000u
 
 struct job {
     struct inbox_link done;
@@ -20,9 +28,15 @@ struct job {
     int64_t until_us;
     const char *error;
     struct buf frames;
+    /* The client, and the state of sending to it. */
+    uint64_t conn_id, slicing_since_ms;
+    uint32_t conn_index;
+    size_t sent;
+    struct job *next;
 };
 struct backup_work {
     struct inbox done;
+    struct job *sending;
     uint32_t count;
 };
 
@@ -62,11 +76,36 @@ static void release_log(void)
 
 /* ---- Serving one BACKUP.READ request. */
 
+static bool may_schedule; /* It is set at startup. */
+
+/* Makes this thread give way to a shard on the same CPU, without lowering its share of a busy
+ * one. A SCHED_BATCH thread preempts nobody when it wakes, and since Linux 6.12 a waking thread
+ * may preempt one that has a longer time slice. Older kernels ignore the time slice. */
+static void give_way(void)
+{
+    struct {
+        uint32_t size, policy;
+        uint64_t flags;
+        int32_t nice;
+        uint32_t priority;
+        uint64_t runtime_ns, deadline_ns, period_ns;
+    } attr = {.size = sizeof attr,
+              .policy = SCHED_BATCH,
+              .nice = getpriority(PRIO_PROCESS, 0),
+              .runtime_ns = READER_TIME_SLICE_NS};
+    if (!may_schedule) return;
+    cpu_unpin_thread();
+    (void)syscall(SYS_sched_setattr, 0, &attr, 0);
+}
+
 static void *read_frames(void *job)
 {
     struct job *j = job;
     struct worker *w = j->worker;
-    cpu_unpin_thread();
+    give_way();
+    /* This saves copies while the buffer grows. */
+    if (j->range.to - j->range.from > REPLY_BYTES)
+        (void)buf_room(&j->frames, REPLY_BYTES + REPLY_BYTES / 4);
     enum rc rc =
         journal_read_frames(j->set, w->shard.io, &j->range, j->until_us, REPLY_BYTES, &j->frames);
     backup_leave_log();
@@ -79,13 +118,49 @@ static void *read_frames(void *job)
     return NULL;
 }
 
-static void take_done(struct worker *w)
+/* Returns the job's client if the rest of the reply is to go to it in slices, or else NULL. */
+static struct conn *takes_slices(const struct job *j)
+{
+    const struct worker *w = j->worker;
+    struct conn *c = j->conn_index < w->conns_cap ? w->conns[j->conn_index] : NULL;
+    bool goes_on = j->error == NULL && j->frames.len - j->sent > SLICE_BYTES &&
+                   reactor_mono_ms(&w->shard.reactor) - j->slicing_since_ms < SLICING_MS_MAX &&
+                   !atomic_load(&node.stopping);
+    /* Parsing is paused, so a single placeholder is this request's. */
+    return goes_on && c != NULL && c->id == j->conn_id && !(c->flags & CONN_CLOSING) &&
+                   c->pends_count == 1 && conn_is_next(c, c->pends_head)
+               ? c
+               : NULL;
+}
+
+static void send_slice(struct job *j, struct conn *c)
+{
+    if (conn_output_bytes(c) > 0) return;
+    if (j->sent == 0) buf_addf(&c->out, "$%zu\r\n", j->frames.len);
+    buf_add(&c->out, j->frames.data + j->sent, SLICE_BYTES);
+    j->sent += SLICE_BYTES;
+    conn__dirty(c);
+}
+
+static void go_on(struct worker *w)
 {
     struct backup_work *work = part_state(w, backup);
     if (likely(work->count == 0)) return;
     for (struct inbox_link *link = inbox_take(&work->done); link != NULL;) {
         struct job *j = container_of(link, struct job, done);
         link = link->next;
+        j->slicing_since_ms = reactor_mono_ms(&w->shard.reactor);
+        j->next = work->sending;
+        work->sending = j;
+    }
+    for (struct job **link = &work->sending, *j; (j = *link) != NULL;) {
+        struct conn *c = takes_slices(j);
+        if (c != NULL) {
+            send_slice(j, c);
+            link = &j->next;
+            continue;
+        }
+        *link = j->next;
         (void)pthread_join(j->thread, NULL);
         work->count--;
         worker_answer(w, j->ask);
@@ -116,8 +191,12 @@ static void finish(struct call *c, void *job, const struct bytes *parts, uint32_
     (void)parts, (void)count;
     if (j->error != NULL)
         reply_error(c->reply, j->error);
-    else
+    else if (j->sent == 0)
         reply_bulk(c->reply, buf_bytes(&j->frames));
+    else {
+        reply_raw(c->reply, bytes_view(j->frames.data + j->sent, j->frames.len - j->sent));
+        reply_raw(c->reply, BYTES_LIT("\r\n"));
+    }
     buf_free(&j->frames);
     mem_free(MEM_NODE, j, sizeof *j);
 }
@@ -125,20 +204,30 @@ static void finish(struct call *c, void *job, const struct bytes *parts, uint32_
 void backup_read(struct call *c, const struct log_range *range, int64_t until_us)
 {
     struct job *j = mem_alloc(MEM_NODE, sizeof *j);
-    *j = (struct job){.range = *range, .until_us = until_us, .frames.tag = MEM_REPLY};
+    *j = (struct job){.range = *range,
+                      .until_us = until_us,
+                      .frames.tag = MEM_REPLY,
+                      .conn_id = call_conn(c)->id,
+                      .conn_index = call_conn(c)->index};
     worker_ask(c, call_conn(c)->worker->index, begin, finish, j);
 }
 
 /* ---- The hooks that each worker calls. */
 
-static bool has_done(const struct worker *w)
+static bool has_work(const struct worker *w)
 {
     struct backup_work *work = part_state(w, backup);
-    return unlikely(work->count > 0) && inbox_pending(&work->done);
+    if (likely(work->count == 0)) return false;
+    for (const struct job *j = work->sending; j != NULL; j = j->next) {
+        const struct conn *c = takes_slices(j);
+        if (c == NULL || conn_output_bytes(c) == 0) return true;
+    }
+    return inbox_pending(&work->done);
 }
 
 static bool init(void)
 {
+    may_schedule = cpu_may_choose();
     notes_load(node.dir);
     if (!config.cluster_enabled && note_get(NOTE_COPIED) == INT64_MAX)
         /* A restart interrupted the copy of another node's data, and outside a cluster that copy
@@ -150,7 +239,7 @@ static bool init(void)
 const struct worker_part backup_part = {.state_bytes = sizeof(struct backup_work),
                                         .run_tool = recovery_run,
                                         .init = init,
-                                        .go_on = take_done,
-                                        .pending = has_done,
+                                        .go_on = go_on,
+                                        .pending = has_work,
                                         .release_log = release_log};
 const struct worker_part timeline_part = {.cluster_only = true, .pass_begin = timeline_follow};

@@ -1,12 +1,16 @@
-/* DUMP and RESTORE: a value as bytes that Redis reads and writes, too. */
+/* DUMP and RESTORE: a value as bytes that Redis reads and writes, too. BACKUP.LOAD is RESTORE for
+ * many keys at once. The commands run on the shard of their keys. */
 #include "shard/base/budget.h"
 #include "shard/cmd/cmd.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/exec.h"
 #include "shard/rdb/rdb.h"
+#include "shard/rdb/types.h"
 #include "shard/types/engine_value.h"
+#include "shard/types/str.h"
 
-#define GROWTH_MAX 256u /* above what compression gives */
+#define GROWTH_MAX 256u       /* above what compression gives */
+#define RECORD_HEAD_BYTES 64u /* A WAL record of a SET needs less than this beside its arguments. */
 #define GROWTH_FREE_BYTES (1u << 20)
 
 static void run_dump(struct exec *x)
@@ -72,12 +76,46 @@ static bool parse_ttl(struct exec *x, struct restore *o)
     return refuse(x, "ERR invalid expire time in 'restore' command");
 }
 
-/* NULL: replied. */
-static struct record *build(struct exec *x, const struct restore *o)
+/* Admission and quotas go by the size of the request, but a few bytes can describe a sketch of gigabytes. */
+static bool outgrows_limits(const struct exec *x, const struct record *r, size_t encoded_bytes)
+{
+    uint64_t limit = memory_budget.maxmemory;
+    if (!record_is_engine(r) || value_bytes(r) < GROWTH_FREE_BYTES + GROWTH_MAX * encoded_bytes)
+        return false;
+    return (x->access & ACCESS_SCOPED) || (limit != 0 && mem_limited_bytes() > limit);
+}
+
+/* Builds a record from all bytes of `in`, after exec_build_for(). Returns NULL after replying an error. */
+static struct record *build(struct exec *x, struct rdb_in *in, uint8_t type, struct bytes key,
+                            int64_t expire_ms)
+{
+    struct record *r = NULL;
+    bool ok = rdb_load_value(in, type, key, expire_ms, &r) && r != NULL;
+    if (ok && in->at != in->end) {
+        record_free(r);
+        ok = false;
+    }
+    if (!ok && in->rc == RC_NOMEM)
+        exec_reply_nomem(x);
+    else if (!ok && in->rc == RC_UNSUPPORTED)
+        reply_errorf(x->reply, "ERR Bad data format: %s", in->bad);
+    else if (!ok)
+        reply_error(x->reply, "ERR Bad data format");
+    if (!ok) return NULL;
+    const char *refusal = engine_type_refusal(x, (uint8_t)record_type(r));
+    if (refusal == NULL && outgrows_limits(x, r, in->size))
+        refusal = "OOM the payload describes a value far larger than itself, for which maxmemory "
+                  "or the workspace has no room";
+    if (refusal == NULL) return r;
+    exec_free_record(x, r);
+    reply_error(x->reply, refusal);
+    return NULL;
+}
+
+static struct record *build_from_payload(struct exec *x, const struct restore *o)
 {
     struct bytes value;
     struct rdb_in in;
-    struct record *r = NULL;
     uint8_t type;
     if (!rdb_payload_open(x->argv[3], &type, &value)) {
         reply_error(x->reply, "ERR DUMP payload version or checksum are wrong");
@@ -85,19 +123,9 @@ static struct record *build(struct exec *x, const struct restore *o)
     }
     rdb_in_init(&in, value);
     exec_build_for(x, x->argv[1]);
-    bool ok = rdb_load_value(&in, type, x->argv[1], o->expire_ms, &r) && r != NULL;
-    if (ok && in.at != in.end) {
-        record_free(r);
-        ok = false;
-    }
-    if (!ok && in.rc == RC_NOMEM)
-        exec_reply_nomem(x);
-    else if (!ok && in.rc == RC_UNSUPPORTED)
-        reply_errorf(x->reply, "ERR Bad data format: %s", in.bad);
-    else if (!ok)
-        reply_error(x->reply, "ERR Bad data format");
+    struct record *r = build(x, &in, type, x->argv[1], o->expire_ms);
     rdb_in_free(&in);
-    return ok ? r : NULL;
+    return r;
 }
 
 /* Its time has passed: what was there goes, and nothing takes its place. */
@@ -127,15 +155,6 @@ static void put(struct exec *x, const struct restore *o, struct record *r)
     reply_ok(x->reply);
 }
 
-/* Admission and quotas go by the size of the request, but a few bytes can describe a sketch of gigabytes. */
-static bool outgrows_limits(const struct exec *x, const struct record *r)
-{
-    uint64_t limit = memory_budget.maxmemory;
-    if (value_bytes(r) < GROWTH_FREE_BYTES + GROWTH_MAX * x->argv[3].len || !record_is_engine(r))
-        return false;
-    return (x->access & ACCESS_SCOPED) || (limit != 0 && mem_limited_bytes() > limit);
-}
-
 static void run_restore(struct exec *x)
 {
     struct restore o = {.idle_s = -1, .frequency = -1, .expire_ms = -1};
@@ -146,20 +165,8 @@ static void run_restore(struct exec *x)
         return;
     }
     if (!parse_ttl(x, &o)) return;
-    struct record *r = build(x, &o);
+    struct record *r = build_from_payload(x, &o);
     if (r == NULL) return;
-    const char *refusal = engine_type_refusal(x, (uint8_t)record_type(r));
-    if (refusal != NULL) {
-        exec_free_record(x, r);
-        reply_error(x->reply, refusal);
-        return;
-    }
-    if (outgrows_limits(x, r)) {
-        exec_free_record(x, r);
-        reply_error(x->reply, "OOM the payload describes a value far larger than itself, for which "
-                              "maxmemory or the workspace has no room");
-        return;
-    }
     if (o.expire_ms == -1 || o.expire_ms > exec_passed_ms(x)) {
         put(x, &o, r);
         return;
@@ -167,6 +174,83 @@ static void run_restore(struct exec *x)
     exec_free_record(x, r);
     remove_old(x);
     reply_ok(x->reply);
+}
+
+/* ---- BACKUP.LOAD key expiry value [key expiry value …]. The expiry is empty if there is none. A value is its RDB type, in one
+ * byte, and its RDB encoding. */
+
+enum loaded { LOADED, KEPT, REFUSED /* An error was replied. */ };
+
+/* Most keys of a large database are plain strings, so these take the short way of SET. */
+static enum loaded load_plain_string(struct exec *x, struct db_key key, struct rdb_in *in)
+{
+    struct bytes args[2] = {key.name};
+    struct change c;
+    if (!rdb_take_text(in, RDB_PASSING, &args[1]) || in->at != in->end ||
+        args[1].len > STRING_BYTES_MAX) {
+        reply_error(x->reply, "ERR Bad data format");
+        return REFUSED;
+    }
+    if (!exec_reserve(x, args[0].len + args[1].len + RECORD_HEAD_BYTES)) return REFUSED;
+    exec_open_at(x, key, &c);
+    if (c.e.record != NULL) {
+        exec_put_back(x, &c);
+        return KEPT;
+    }
+    c.e.record = str_try_new(args[0], args[1], -1);
+    if (c.e.record == NULL) {
+        exec_abandon(x, &c);
+        return REFUSED;
+    }
+    if (!exec_commit(x, &c, NOTIFY_GENERIC, "restore")) return REFUSED;
+    exec_log(x, &c, OP_SET, args, 2);
+    return LOADED;
+}
+
+static enum loaded load_key(struct exec *x, uint32_t arg, struct rdb_in *in)
+{
+    struct db_key key = exec_key(x, x->argv[arg]);
+    struct bytes value = x->argv[arg + 2];
+    int64_t expire_ms = -1;
+    if (x->argv[arg + 1].len > 0 && !exec_arg_range(x, arg + 1, 0, INT64_MAX, NULL, &expire_ms))
+        return REFUSED;
+    if (value.len == 0) {
+        reply_error(x->reply, "ERR Bad data format");
+        return REFUSED;
+    }
+    in->summed = in->at = value.data + 1;
+    in->end = value.data + value.len;
+    in->size = in->end_offset = value.len - 1;
+    if (value.data[0] == RDB_STRING && expire_ms == -1) return load_plain_string(x, key, in);
+    if (exec_peek_type(x, &key) != VALUE_NONE) return KEPT;
+    if (expire_ms != -1 && expire_ms <= exec_passed_ms(x)) return LOADED;
+    exec_build_for(x, key.name);
+    struct record *r = build(x, in, value.data[0], key.name, expire_ms);
+    if (r == NULL) return REFUSED;
+    if (exec_reserve(x, exec_value_log_bytes(r) + 2 * key.name.len))
+        return exec_put_value(x, key, r, NOTIFY_GENERIC, "restore") ? LOADED : REFUSED;
+    exec_free_record(x, r);
+    return REFUSED;
+}
+
+/* The keys before one that fails stay loaded. moonctl sends keys of one slot, whose table stays in the CPU's cache, so nothing is
+ * prefetched. */
+static void run_load(struct exec *x)
+{
+    struct rdb_in in;
+    enum loaded result = LOADED;
+    int64_t kept = 0;
+    if (x->argc % 3 != 1) {
+        exec_reply_arity(x);
+        return;
+    }
+    rdb_in_init(&in, BYTES_LIT(""));
+    for (uint32_t arg = 1; arg < x->argc && result != REFUSED; arg += 3) {
+        result = load_key(x, arg, &in);
+        kept += result == KEPT;
+    }
+    rdb_in_free(&in);
+    if (result != REFUSED) reply_i64(x->reply, kept);
 }
 
 /* ---- the rows */
@@ -189,6 +273,10 @@ static const struct cmd_spec rows[] = {
     {.name = "RESTORE-ASKING", RESTORE_ROW, .group = "server", .flags = CMD_WRITE | CMD_DENYOOM | CMD_ASKING, .since = "3.0.0", .preset = PRESET_ADMIN, .traits = TRAIT_RESTORES,
      .summary = "RESTORE into a slot that is on its way here.",
      .history = "3.0.0:Added the `REPLACE` modifier.\n5.0.0:Added the `ABSTTL` modifier.\n5.0.0:Added the `IDLETIME` and `FREQ` options."},
+    {.name = "BACKUP.LOAD", .run = run_load, .arity = -4, .flags = CMD_WRITE | CMD_DENYOOM | CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_MULTI | CMD_NO_VALUE, .keys = {1, -1, 3}, .spread = SPREAD_KEY,
+     .key_flags = KEY_OW | KEY_INSERT, .group = "server", .since = "1.0.0", .preset = PRESET_ADMIN, .proxy = VIA_SLOT, .traits = TRAIT_RESTORES,
+     .complexity = "O(N), N the bytes of the values", .summary = "Creates the keys of a backup that do not exist, and returns how many did.",
+     .syntax = "key unix-time-milliseconds value [key unix-time-milliseconds value ...]"},
 };
 // clang-format on
 

@@ -172,7 +172,7 @@ bool exec_log_piece(struct exec *x, const struct change *c, struct value_pieces 
 {
     const struct record *r = c->e.record;
     bool more = false;
-    struct chunk k; /* Not zeroed, because that would cost 2 KiB for each key of a checkpoint. */
+    struct chunk k UNINITIALIZED; /* Zeroing would cost 2 KiB for each key of a checkpoint. */
     k.x = x;
     k.c = c;
     k.args[0] = c->key.name;
@@ -222,7 +222,8 @@ static void tell_value(const struct exec *x, const struct change *c, bool begins
 
 void exec_log_value(struct exec *x, const struct change *c)
 {
-    struct value_pieces p = {.begun = false};
+    struct value_pieces p UNINITIALIZED;
+    p.begun = p.in_times = false;
     if (!shard_has_effects(x->shard) || (x->replay & REPLAY_UNLOGGED)) return;
     tell_value(x, c, true);
     while (exec_log_piece(x, c, &p))

@@ -5,6 +5,7 @@
 #include <unistd.h>
 
 #include "shard/base/clock.h"
+#include "shard/base/num.h"
 #include "shard/rt/sock.h"
 #include "shard/rt/tls.h"
 
@@ -76,14 +77,27 @@ bool link_connect(struct link *l, const char *host, uint16_t port)
     return wait_for(l, POLLOUT);
 }
 
+static void add_head(struct buf *out, char kind, size_t count)
+{
+    char *text = (char *)buf_room(out, NUM_I64_TEXT_MAX + 3);
+    size_t digits = num_format_i64(text + 1, (int64_t)count);
+    text[0] = kind;
+    memcpy(text + 1 + digits, "\r\n", 2);
+    out->len += digits + 3;
+}
+
+static void add_word(struct buf *out, struct bytes word)
+{
+    add_head(out, '$', word.len);
+    buf_add_bytes(out, word);
+    buf_add(out, "\r\n", 2);
+}
+
 void link_add(struct link *l, const struct bytes *argv, uint32_t argc)
 {
-    buf_addf(&l->out, "*%u\r\n", argc);
-    for (uint32_t i = 0; i < argc; i++) {
-        buf_addf(&l->out, "$%zu\r\n", argv[i].len);
-        buf_add_bytes(&l->out, argv[i]);
-        buf_add(&l->out, "\r\n", 2);
-    }
+    add_head(&l->out, '*', argc);
+    for (uint32_t i = 0; i < argc; i++)
+        add_word(&l->out, argv[i]);
 }
 
 bool link_send(struct link *l)

@@ -3,8 +3,12 @@ import contextlib
 import json
 import os
 import re
+import shlex
 import signal
+import socket
+import socketserver
 import threading
+from pathlib import Path
 
 import pytest
 
@@ -12,8 +16,8 @@ from moonlib.cluster import soon, start_cluster
 from moonlib.contents import contents
 from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, Writer, ctl, done, everything, make_engines, move_slots, redis_writes
 from moonlib.groups import groups_of, hand_over, in_sync
-from moonlib.resp import ReplyError
-from moonlib.server import free_port, start_moon, start_oracle
+from moonlib.resp import ReplyError, encode
+from moonlib.server import ROOT, free_port, start_moon, start_oracle
 
 QUICK = ["--repl-diskless-sync-delay", "0"]
 
@@ -142,7 +146,7 @@ def test_a_difference_stops_the_cutover_and_a_lost_source_does_not(tmp_path):
         c.pipeline([("SET", "k", 1), ("SELECT", 2), ("SET", "other", 2), ("SELECT", 0)])
         there.call("SET", "stale", 1)
         url = f"redis://127.0.0.1:{source.port}"
-        for argv, text in (((url,), "has 1 keys"), ((url, "--replace"), "--replace-live"), ((url, "--replace-live"), "--yes"), ((f"redis://127.0.0.1:{target.port}", "--replace"), "at once")):
+        for argv, text in (((url,), "has 1 key\n"), ((url, "--replace"), "--replace-live"), ((url, "--replace-live"), "--yes"), ((f"redis://127.0.0.1:{target.port}", "--replace"), "at once")):
             code, _, err = ctl("import", *argv, "-p", target.port)
             assert code == 5 and text in err
         assert ctl("import", "status", "-p", target.port, "--timeout", "200ms")[0] in (3, 6)
@@ -191,5 +195,61 @@ def test_a_second_copy_brings_definitions_up_to_date(tmp_path):
         (tmp_path / "import.log").unlink()
         with follow(tmp_path, source, target, "--replace", "--yes") as run:
             await_following(run, target)
+            assert "has the library shop" in run.said()
             assert "has the library" in done("import", "cutover", "-p", target.port)
         assert t.call("FT.SEARCH", "ix", "@new:word", "NOCONTENT") == [1, b"h"]
+
+
+@contextlib.contextmanager
+def redis_with_search(oracle, stream):
+    """Stands for a Redis 8.8 with its search engine: PSYNC gets a real dump of one, and the oracle answers most other commands."""
+    dump = Path(ROOT, "tests/fixtures/modules-redis-8.8/dump.rdb").read_bytes()
+    commands = b"".join(encode(shlex.split(command)) for command in stream)
+
+    class Relay(socketserver.BaseRequestHandler):
+        def handle(self):
+            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", oracle.port)) as behind:
+                while request := self.request.recv(65536):
+                    if b"\r\nPSYNC\r\n" in request:
+                        self.request.sendall(b"+FULLRESYNC %s 0\r\n$%d\r\n%s%s" % (b"a" * 40, len(dump), dump, commands))
+                    elif b"FT._LIST" in request:
+                        self.request.sendall(encode(["a", "b", "c", "unreadable"]))
+                    elif b"\r\nACK\r\n" not in request and request.strip():
+                        behind.sendall(request + encode(["ECHO", "the end"]))
+                        reply = b""
+                        while not reply.endswith(b"$7\r\nthe end\r\n"):
+                            reply += behind.recv(65536)
+                        self.request.sendall(reply.removesuffix(b"$7\r\nthe end\r\n"))
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", free_port()), Relay) as server:
+        server.daemon_threads, server.port = True, server.server_address[1]
+        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+        try:
+            yield server
+        finally:
+            server.shutdown()
+
+
+def test_the_indexes_of_redis_come_along_or_are_named_first(tmp_path):
+    stream = ["FT._CREATEIFNX i PREFIX 1 doc: SCHEMA t TEXT", *["FT._ALTERIFNX i SCHEMA ADD n NUMERIC"] * 2, "_FT._ALIASADDIFNX live i",
+              "HSET doc:1 t kiwi n 3", "FT._CREATEIFNX gone PREFIX 1 doc: SCHEMA t TAG", *["FT._DROPINDEXIFX gone _FORCEKEEPDOCS"] * 2,
+              "FT._CREATEIFNX odd NOSUCHOPTION SCHEMA t TEXT", "FT.DICTDEL words plum", "FT.SUGADD sug hero 9", "SET done 1"]
+    with start_oracle() as oracle, redis_with_search(oracle, stream) as source, start_cluster(2, **OPTIONS) as target, Anywhere(target.nodes) as c:
+        target.wait_ok()
+        plan = done("import", f"redis://127.0.0.1:{source.port}", "-p", target.nodes[0].port, "--dry-run")
+        assert re.findall("the search index (.*?):", plan) == ["b", "unreadable"] and c.call("FT._LIST") == []
+        with follow(tmp_path, source, target.nodes[0]) as run:
+            soon(lambda: c.call("GET", "done") or run.process.poll() is not None)
+            assert "FT.CREATE odd of the source does not come along" in run.said()
+        assert sorted(c.call("FT._LIST")) == [b"a", b"c", b"i"] and c.call("FT.SEARCH", "live", "kiwi @n:[3 3]", "NOCONTENT") == [1, b"doc:1"]
+        assert b"boy" in c.call("FT.SYNDUMP", "al") and c.call("FT.DICTDUMP", "words") == [b"kiwi"] and c.call("FT.SUGLEN", "sug") == 3
+
+
+def test_a_library_that_moon_refuses_is_named_first():
+    with start_oracle(args=QUICK) as source, source.client() as c, start_moon() as target, target.client() as t:
+        c.call("FUNCTION", "LOAD", LIBRARY)
+        url = f"redis://127.0.0.1:{source.port}"
+        assert "the library" not in done("import", url, "-p", target.port, "--dry-run") and t.call("FUNCTION", "LIST") == []
+        t.call("FUNCTION", "LOAD", LIBRARY.replace("shop", "other"))  # Its function has the same name.
+        code, out, _ = ctl("import", url, "-p", target.port, "--dry-run")
+        assert code == 5 and "the library shop" in out

@@ -6,6 +6,7 @@ import os
 import secrets
 import shutil
 import signal
+import socket
 import subprocess
 import threading
 import time
@@ -19,10 +20,13 @@ from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, Writer, ctl, don
 from moonlib.groups import groups_of, hand_over, in_sync, serving
 from moonlib.psync import info
 from moonlib.released import released_binary
-from moonlib.resp import ReplyError
+from moonlib.resp import ReplyError, encode
 from moonlib.s3 import KEY_ID, S3, SECRET, weed_binary
 from moonlib.server import ROOT, StartFailed, free_port, start_moon, start_oracle
 from test_checkpoint import STARTED, wait_rewritten
+
+EVERY_TYPE = {"string", "list", "set", "zset", "hash", "stream", "ReJSON-RL", "array", "MBbloom--", "MBbloomCF", "CMSk-TYPE", "TopK-TYPE", "TDIS-TYPE",
+              "TSDB-TYPE", "graphdata", "queue", "vectorset"}
 
 
 def create(url, node, *more, env=None):
@@ -110,6 +114,7 @@ def through_failover_and_move(tmp_path, url, primaries, into, env=None):
             mark()
             assert run.stop() == 0
         assert 0 <= age(groups[1][0]) < 600 and 0 <= age(groups[1][0], "backup_archive_age_seconds") < 600
+    assert {held["type"] for held in moments[0][1].values() if isinstance(held, dict) and "type" in held} >= EVERY_TYPE
     assert defined[0][0] > 0 and defined[4] == [b"1", b"7", None]
     done("backup", "verify", url, env=env)
     with start_cluster(into, 0, shards=3, **OPTIONS) as target:
@@ -393,9 +398,19 @@ def test_copies_of_directories_restore_together(tmp_path):
     """That is the form of the backups of earlier versions: one for each primary."""
     with start_cluster(2, **OPTIONS) as source, Anywhere(source.nodes) as c, start_moon(**OPTIONS) as single:
         fill(c)
-        made = [done("backup", "create", tmp_path, "--dir", node.folder).split()[-1] for node in source.nodes]
-        done("restore", *made, "-p", single.port)
-        assert everything([single]) == everything(source.nodes)
+        folders = [tmp_path / "a", tmp_path / "b"]
+        for round_ in range(2):
+            held = everything(source.nodes)
+            made = [done("backup", "create", folder, "--dir", node.folder).split()[-1] for folder, node in zip(folders, source.nodes)]
+            for urls in (made, folders):  # A folder stands for its newest backup.
+                done("restore", *urls, "-p", single.port, "--replace", "--yes")
+                assert everything([single]) == held
+            for key in "abcd":
+                c.call("SET", key, round_)
+        whole = create(tmp_path / "whole", single)
+        for url, code, text in ((whole, 2, "cannot be combined"), (tmp_path / "none", 3, "no backup in")):
+            result = ctl("restore", made[0], url, "-p", single.port, "--replace", "--yes")
+            assert result[0] == code and text in result[2]
 
 
 @pytest.mark.full
@@ -494,10 +509,76 @@ def test_commands_of_backups_refuse_nonsense():
         c.pipeline([("SET", "k", "v"), ("XADD", "s", "1-1", "f", "v")])
         for words in (("BACKUP.READ", 1, 0, 7, 10**6, 10**18), ("BACKUP.READ", 99, 0, 0, 100, 10**18), ("BACKUP.READ", 1, 999, 0, 1, 1), ("BACKUP.STATE", -1),
                       ("BACKUP.HOLD", 1, 10**9), ("BACKUP.HOLD", 1, 1, *range(99)), ("BACKUP.APPLY", "k", 0, 9), ("BACKUP.APPLY", "k", 9, 2, "short"),
-                      ("BACKUP.APPLY", "k", 0, 19, "\x06", "junk"), ("BACKUP.APPLY", "new", 0, 19, "", "junk"), ("BACKUP.HORIZON", "none", 0)):
+                      ("BACKUP.APPLY", "k", 0, 19, "\x06", "junk"), ("BACKUP.APPLY", "new", 0, 19, "", "junk"), ("BACKUP.HORIZON", "none", 0),
+                      ("BACKUP.LOAD", "new", "", b"\0\1v", "odd"), ("BACKUP.LOAD", "new", -1, b"\0\1v"), ("BACKUP.LOAD", "new", "", ""),
+                      *(("BACKUP.LOAD", "new", expiry, value) for expiry in ("", 2**60) for value in (b"\0\2v", b"\0\1vv", b"\2\0", b"\xee"))):
             with pytest.raises(ReplyError):
                 c.call(*words)
         assert c.call("DBSIZE") == 2
+
+
+def test_keys_of_one_slot_are_restored_in_batches(tmp_path):
+    folder = str(tmp_path / "target")
+    os.mkdir(folder)
+    with start_moon(shards=2, **OPTIONS) as source, source.client() as c, start_moon(shards=3, folder=folder, **OPTIONS) as target, target.client() as there:
+        for db in (0, 3):
+            c.call("SELECT", db)
+            c.pipeline([words for i in range(1500) for words in (("SET", f"{{s}}plain:{i}", i if i % 2 else "x" * i), ("HSET", f"{{s}}hash:{i}", "f", i),
+                                                                 ("SET", f"{{s}}timed:{i}", i, "EX", 100000))])
+        c.pipeline([("SET", "{s}large", os.urandom(300000)), ("SET", "", ""), ("SELECT", 0)])
+        own = [("SET", "{s}hash:7", "own"), ("RPUSH", "{s}plain:7", "own")]
+        there.pipeline(own)
+        result = restore(create(tmp_path / "backups", source), target, "--merge")
+        assert (result["keys_restored"], result["keys_kept"]) == (9000, 2)
+        assert 0 < int(there.call("INFO", "commandstats").split(b"backup.load:calls=")[1].split(b",")[0]) < 200
+        c.pipeline([("DEL", "{s}hash:7", "{s}plain:7"), *own])
+        held = contents(c)
+        assert contents(there) == held
+    with start_moon(folder=folder, **OPTIONS) as target, target.client() as c:
+        assert contents(c) == held
+
+
+def test_a_long_reply_of_frames_keeps_its_place_and_needs_no_reader():
+    """The node sends such a reply in slices."""
+    with start_moon(shards=1, **OPTIONS) as node, node.client() as c:
+        c.pipeline([("SET", f"k{i}", os.urandom(50000)) for i in range(60)])
+        state = c.call("BACKUP.STATE", 0)
+        read = ("BACKUP.READ", 1, 0, 0, state[1][0], 2**62)
+        frames = c.call(*read)
+        assert len(frames) >= 2**20
+        assert c.pipeline([("ECHO", "a"), read, read, ("ECHO", "b")]) == [b"a", frames, frames, b"b"]
+        with contextlib.ExitStack() as stack:
+            silent = [stack.enter_context(socket.create_connection(("127.0.0.1", node.port))) for _ in range(3)]
+            for link in silent:
+                link.sendall(encode(read) * 20)
+                assert link.recv(1) == b"$"
+            silent[0].close()
+            assert c.call(*read) == frames
+            node.signal(signal.SIGTERM)
+            assert node.process.wait(60) == 0
+
+
+def test_a_killed_archiver_goes_on_without_a_gap(tmp_path):
+    url, moments = tmp_path / "backups", []
+    with start_moon(shards=2, **OPTIONS) as node, node.client() as c:
+        for i in range(3):
+            with Running(tmp_path / "run.log", "backup", "run", url, "--interval", "50ms", "-p", node.port):
+                await_archive(url, now())
+                soon(lambda: 0 <= age(node, "backup_archive_age_seconds") <= 1)
+            # It was killed. A checkpoint would remove the WAL that it has not read, if the node did not keep that for it.
+            c.pipeline([("RPUSH", "list", i), ("SET", f"k{i}", i)])
+            moments.append((now(), contents(c)))
+            c.call("DEL", f"k{i}")
+            assert c.call("BGREWRITEAOF") == STARTED
+            wait_rewritten(c, i + 1)
+        soon(lambda: age(node, "backup_archive_age_seconds") >= 1)
+        with Running(tmp_path / "run.log", "backup", "run", url, "--interval", "50ms", "-p", node.port):
+            await_archive(url, now())
+        assert len(listed(url)) == 1
+    with start_moon(**OPTIONS) as target, target.client() as c:
+        for moment, held in moments:
+            restore(url, target, "--at", moment, "--replace")
+            assert contents(c) == held
 
 
 # ---- S3
