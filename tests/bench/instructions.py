@@ -29,7 +29,8 @@ class Counted(Server):
     def __init__(self, binary, folder, shards):
         self.out = os.path.join(folder, "callgrind.out")
         super().__init__("moon", "valgrind", os.path.join(folder, "data"), os.sched_getaffinity(0),
-                         ["--io", "epoll", "--appendonly", "no", "--shards", str(shards)])
+                         ["--io", "epoll", "--appendonly", "no", "--shards", str(shards),
+                          "--activedefrag", "no"])  # Valgrind's own memory would count as waste.
         self.tool = ["--tool=callgrind", f"--callgrind-out-file={self.out}", binary]
 
     def argv(self):
