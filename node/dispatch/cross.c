@@ -196,7 +196,7 @@ static void run_one(struct worker *w, const struct request *rq, struct reply *re
     assert(w->hold.on && !w->cross.in_tx);
     bool writes = rq->spec->flags & MAY_WRITE;
     if (writes) cross__tx_begin(w, rq->spec->spread == SPREAD_SCRIPT);
-    cross_run(&w->cross, rq, reply);
+    multi_run_spread(&w->cross, rq, reply);
     if (writes) cross__tx_end(w);
 }
 

@@ -192,22 +192,6 @@ uint64_t dispatch__shards_of(struct worker *w, const struct request *rq)
     return mask;
 }
 
-/* For RANDOMKEY. The key counts are read without synchronization and may change meanwhile. */
-uint32_t dispatch__shard_by_keys(struct worker *w, uint8_t db)
-{
-    uint64_t total = 0;
-    for (uint32_t s = 0; s < w->shard.count; s++)
-        total += db_count(node.workers[s]->shard.ks, db);
-    if (total == 0) return w->index;
-    uint64_t at = rng_below(&w->shard.rng, total);
-    for (uint32_t s = 0; s < w->shard.count; s++) {
-        uint64_t n = db_count(node.workers[s]->shard.ks, db);
-        if (at < n) return s;
-        at -= n;
-    }
-    return w->index;
-}
-
 void dispatch__count_call(struct worker *w, const struct request *rq, uint64_t ticks,
                           uint64_t reply_bytes)
 {
@@ -431,11 +415,11 @@ static void place(struct worker *w, struct conn *c, struct request *rq)
     case SPREAD_FIRST:
         if (!held_back(w, c, rq)) run_on(w, c, rq, 0);
         return;
-    case SPREAD_ANY:
-        if (unlikely(c->pends_count > 0)) /* Earlier requests may change the key counts. */
-            dispatch__stall(w, c, CONN_WAIT_ORDER);
+    case SPREAD_ANY: /* It deletes the expired keys that it meets, which key locks would forbid. */
+        if (w->shard.count == 1)
+            run_here(w, c, rq);
         else
-            run_on(w, c, rq, dispatch__shard_by_keys(w, c->session.db));
+            cross__dispatch(w, c, rq, shards_all());
         return;
     }
 }

@@ -110,6 +110,7 @@ struct merge {
     enum cmd_spread spread;
     uint32_t shards, left, elements;
     uint8_t proto;
+    uint8_t db;        /* For SPREAD_ANY: the database whose key counts weigh the shards. */
     uint8_t *shard_of; /* For SPREAD_GATHER: the shard of each element. */
     struct scan *scan; /* For SPREAD_CURSOR: the state that replaces `part` (scan.c). */
     struct buf part[]; /* The answer of each shard. */
@@ -133,6 +134,7 @@ struct merge *merge__new(enum cmd_spread spread, uint32_t shards, uint32_t eleme
 struct merge_parts {
     enum cmd_spread spread;
     uint32_t shards, elements;
+    uint8_t db;
     const uint8_t *shard_of;
     const struct bytes *part;
     /* For SPREAD_GATHER: the offset of the next element in each shard's answer, or 0 before the
@@ -197,7 +199,6 @@ void prefetch__group(struct worker *w, const struct queued *q, uint32_t n);
 /* ---- Routing and running single requests (dispatch.c) */
 uint32_t dispatch__shard_of_cursor(const struct worker *w, const struct request *rq);
 /* Picks a random shard, weighted by its number of keys in db. */
-uint32_t dispatch__shard_by_keys(struct worker *w, uint8_t db);
 /* Sends a request of c to the shard of its keys. */
 void dispatch__run_there(struct worker *w, struct conn *c, struct request *rq, uint32_t shard);
 /* Borrows a shard for a request, unless the command is slow enough to be better left to the

@@ -153,19 +153,29 @@ static bool any_part(const struct merge_parts *m)
     return false;
 }
 
-/* Picks one shard's answer. Either all are equal, or each is a key or null (RANDOMKEY in a
- * workspace), and then the shards take turns. */
-static void merge_any(const struct merge_parts *m, struct reply *reply)
+/* All shards have given the same answer, or none. */
+static void merge_equal(const struct merge_parts *m, struct reply *reply)
 {
-    static _Thread_local uint32_t turn;
-    struct bytes chosen = BYTES_LIT("+OK\r\n");
+    uint32_t i = 0;
+    while (i < m->shards && m->part[i].len == 0)
+        i++;
+    reply_raw(reply, i < m->shards ? m->part[i] : BYTES_LIT("+OK\r\n"));
+}
+
+/* Each answer is a key or null. A key's chance is proportional to the size of its shard. The
+ * sizes are read without synchronization, which affects only those chances. */
+static void merge_random(const struct merge_parts *m, struct reply *reply)
+{
+    uint64_t total = 0;
+    uint32_t chosen = 0;
     for (uint32_t i = 0; i < m->shards; i++) {
-        struct bytes part = m->part[turn++ % m->shards];
-        if (part.len == 0) continue;
-        chosen = part;
-        if (part.data[0] == '$' && part.data[1] != '-') break;
+        if (m->part[i].len < 2 || m->part[i].data[0] != '$' || m->part[i].data[1] == '-') continue;
+        uint64_t keys = db_count(node.workers[i]->shard.ks, m->db);
+        if (keys == 0) keys = 1;
+        total += keys;
+        if (rng_below(&worker_self()->shard.rng, total) < keys) chosen = i;
     }
-    reply_raw(reply, chosen);
+    reply_raw(reply, m->part[chosen]);
 }
 
 void merge__views(const struct merge_parts *m, struct reply *reply)
@@ -190,7 +200,10 @@ void merge__views(const struct merge_parts *m, struct reply *reply)
         reply_ok(reply);
         return;
     case SPREAD_EVERY_OK:
-        merge_any(m, reply);
+        merge_equal(m, reply);
+        return;
+    case SPREAD_ANY:
+        merge_random(m, reply);
         return;
     case SPREAD_ALL_NEW:
         reply_i64(reply, any_part(m));
@@ -205,7 +218,6 @@ void merge__views(const struct merge_parts *m, struct reply *reply)
     case SPREAD_WAIT_READ:
     case SPREAD_SCRIPT:
     case SPREAD_CURSOR:
-    case SPREAD_ANY:
     case SPREAD_FIRST:
         break;
     }
@@ -223,6 +235,7 @@ void merge__reply(const struct merge *m, struct reply *reply)
     struct merge_parts parts = {.spread = m->spread,
                                 .shards = m->shards,
                                 .elements = m->elements,
+                                .db = m->db,
                                 .shard_of = m->shard_of,
                                 .part = part,
                                 .at = at};

@@ -384,6 +384,7 @@ static void run_body(struct worker *w, struct buf *queue, struct reply *reply)
 static void run_everywhere(struct cross *s, const struct request *rq, struct reply *reply)
 {
     struct merge *m = merge__new(rq->spec->spread, s->count, 0, reply->proto);
+    m->db = rq->key.db;
     for (uint32_t i = 0; i < s->count; i++) {
         struct reply part = {.out = &m->part[i], .proto = reply->proto};
         cross_run_on(s, i, rq, &part, i > 0);
@@ -400,13 +401,11 @@ void multi_run_spread(struct cross *s, const struct request *rq, struct reply *r
     case SPREAD_EVERY_SUM:
     case SPREAD_EVERY_CONCAT:
     case SPREAD_EVERY_OK:
+    case SPREAD_ANY:
         run_everywhere(s, rq, reply);
         return;
     case SPREAD_FIRST:
         cross_run_on(s, 0, rq, reply, false);
-        return;
-    case SPREAD_ANY:
-        cross_run_on(s, dispatch__shard_by_keys(w, rq->key.db), rq, reply, false);
         return;
     case SPREAD_CURSOR:
         scan__run_all(s, rq, dispatch__shard_of_cursor(w, rq), reply);

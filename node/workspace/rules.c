@@ -162,9 +162,6 @@ void workspace__init_rules(void)
             *workspace__slice_spec(spec) = *spec;
             workspace__slice_spec(spec)->run = workspace_run_flush_slice;
         }
-        /* RANDOMKEY asks every shard, because it is not known which ones have the workspace's
-         * keys. */
-        if (spec->spread == SPREAD_ANY) p->spread = SPREAD_EVERY_OK;
         /* A quota must refuse all of an MSET or none, so it is not split by shard. In a cluster
          * its keys share a shard anyway. */
         if ((spec->spread == SPREAD_ALL_OK || spec->spread == SPREAD_ALL_NEW) &&

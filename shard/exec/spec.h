@@ -107,7 +107,7 @@ enum cmd_spread {
     SPREAD_EVERY_CONCAT, /* Runs on every shard; the arrays are concatenated: KEYS. */
     SPREAD_EVERY_OK,     /* Runs on every shard and replies +OK: FLUSHALL, FLUSHDB, SWAPDB. */
     SPREAD_CURSOR, /* Runs on the shard that the cursor names, then on the following ones: SCAN. */
-    SPREAD_ANY,    /* Runs on one random shard, weighted by its number of keys: RANDOMKEY. */
+    SPREAD_ANY,    /* Runs on every shard; one of the keys is picked at random: RANDOMKEY. */
     SPREAD_FIRST,  /* Runs on shard 0, whose WAL orders the changes that have no key: FUNCTION. */
 };
 

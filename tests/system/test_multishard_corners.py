@@ -476,3 +476,21 @@ def test_randomkey_knows_the_keys_that_its_connection_made(pair):
     pair.stop(1)
     replies = c.pipeline([["DEL", pair.b], ["SET", pair.a, "v"], *[["RANDOMKEY"]] * 8])
     assert replies == [1, b"OK", *[pair.a.encode()] * 8]
+
+
+def test_randomkey_looks_past_a_shard_whose_keys_have_expired(pair):
+    c = pair.on(0)
+    c.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+    c.call("SET", pair.a, "v")
+    for wrap in (lambda words: [words], lambda words: [["MULTI"], words, ["EXEC"]]):
+        c.pipeline([["SET", f"{{{pair.b}}}{i}", "v", "PX", 1] for i in range(200)])
+        time.sleep(0.01)
+        assert c.pipeline(wrap(["RANDOMKEY"]))[-1] in (pair.a.encode(), [pair.a.encode()])
+        assert c.call("DBSIZE") == 1
+    c.call("DEBUG", "SET-ACTIVE-EXPIRE", 1)
+
+
+def test_randomkey_weighs_the_shards_by_their_keys(pair):
+    c = pair.on(0)
+    c.pipeline([["SET", pair.a, "v"], *[["SET", f"{{{pair.b}}}{i}", "v"] for i in range(9)]])
+    assert 100 < c.pipeline([["RANDOMKEY"]] * 2000).count(pair.a.encode()) < 320
