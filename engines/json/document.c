@@ -19,16 +19,25 @@ struct frozen {
     } levels[JSON_DEPTH_MAX];
 };
 
+/* A document takes 64 bytes, and the root of a small one lies within them. */
+#define INSIDE_BYTES 31u
+enum root_place { ROOT_NONE, ROOT_INSIDE, ROOT_OUTSIDE, ROOT_DYING };
+
 struct document {
     struct engine_value value;
-    uint8_t *root;
-    uint32_t size; /* allocated for the root */
-    bool is_dying;
     union {
-        struct frozen *frozen;
+        struct {
+            uint8_t inside[INSIDE_BYTES];
+            uint8_t place; /* enum root_place */
+        };
+        struct {
+            uint8_t *outside;
+            uint32_t size; /* allocated for it */
+        };
         struct buf *dying; /* nodes that are still to be freed */
     };
 };
+static_assert(sizeof(struct document) == 64, "a size class of the allocator");
 
 static struct document *document_of(const struct engine_value *v)
 {
@@ -37,7 +46,8 @@ static struct document *document_of(const struct engine_value *v)
 
 json_ref json_root(const struct engine_value *document)
 {
-    return document_of(document)->root;
+    const struct document *d = document_of(document);
+    return d->place == ROOT_OUTSIDE ? d->outside : d->place == ROOT_INSIDE ? d->inside : NULL;
 }
 
 /* ---- life */
@@ -48,14 +58,28 @@ static struct engine_value *create(void)
     return &d->value;
 }
 
+static uint32_t outside_bytes(const struct document *d)
+{
+    return d->place == ROOT_OUTSIDE ? d->size : 0;
+}
+
+static void move_root(struct document *d, enum root_place place)
+{
+    if (d->place == ROOT_OUTSIDE) mem_free(MEM_ENGINE, d->outside, d->size);
+    d->place = (uint8_t)place;
+}
+
 static void set_root(struct document *d, struct bytes root)
 {
-    if (root.len > d->size || root.len + 16 < d->size - d->size / 4) {
-        mem_free(MEM_ENGINE, d->root, d->size);
+    uint32_t size = outside_bytes(d);
+    if (root.len <= INSIDE_BYTES) {
+        move_root(d, ROOT_INSIDE);
+    } else if (root.len > size || root.len + 16 < size - size / 4) {
+        move_root(d, ROOT_OUTSIDE);
         d->size = (uint32_t)mem_good_size(root.len);
-        d->root = mem_alloc(MEM_ENGINE, d->size);
+        d->outside = mem_alloc(MEM_ENGINE, d->size);
     }
-    memcpy(d->root, root.data, root.len);
+    memcpy(d->place == ROOT_INSIDE ? d->inside : d->outside, root.data, root.len);
 }
 
 void json_fork(struct engine_value *to, const struct engine_value *from)
@@ -65,38 +89,48 @@ void json_fork(struct engine_value *to, const struct engine_value *from)
     tree_retain(json_root(to));
 }
 
+static void thaw(struct engine_value *v)
+{
+    struct frozen *f = v->activity != NULL ? v->activity->frozen : NULL;
+    if (f == NULL) return;
+    if (f->has_root) tree_release(f->root, NULL);
+    buf_free(&f->place);
+    mem_free(MEM_EXEC, f, sizeof *f);
+    v->activity->frozen = NULL;
+    engine_value_rest(v);
+}
+
 static void freeze(struct engine_value *v, bool on)
 {
-    struct document *d = document_of(v);
-    struct frozen *f = d->frozen;
-    if (f != NULL) {
-        if (f->has_root) tree_release(f->root, NULL);
-        buf_free(&f->place);
-        mem_free(MEM_EXEC, f, sizeof *f);
-    }
-    f = d->frozen = on ? mem_zalloc(MEM_EXEC, sizeof *f) : NULL;
-    if (!on || d->root == NULL) return;
+    thaw(v);
+    if (!on) return;
+    struct frozen *f = mem_zalloc(MEM_EXEC, sizeof *f);
+    json_ref root = json_root(v);
+    engine_value_activity(v)->frozen = f;
+    if (root == NULL) return;
     f->has_root = true;
     buf_init(&f->place, MEM_EXEC);
-    tree_retain(memcpy(f->root, d->root, json_bytes(d->root).len));
+    tree_retain(memcpy(f->root, root, json_bytes(root).len));
 }
 
 static bool free_slice(struct engine_value *v, uint32_t max)
 {
     struct document *d = document_of(v);
-    if (!d->is_dying) freeze(v, false);
-    if (!d->is_dying && d->root != NULL && json_is_large(d->root)) {
-        d->is_dying = true;
-        d->dying = mem_alloc(MEM_EXEC, sizeof *d->dying);
-        buf_init(d->dying, MEM_EXEC);
-        tree_release(d->root, d->dying);
+    json_ref root = json_root(v);
+    thaw(v);
+    if (root != NULL && json_is_large(root)) {
+        struct buf *dying = mem_alloc(MEM_EXEC, sizeof *dying);
+        buf_init(dying, MEM_EXEC);
+        tree_release(root, dying);
+        move_root(d, ROOT_DYING);
+        d->dying = dying;
     }
-    if (d->is_dying) {
+    if (d->place == ROOT_DYING) {
         if (!tree_free_some(d->dying, max)) return false;
         buf_free(d->dying);
         mem_free(MEM_EXEC, d->dying, sizeof *d->dying);
     }
-    mem_free(MEM_ENGINE, d->root, d->size);
+    move_root(d, ROOT_NONE);
     mem_free(MEM_ENGINE, d, sizeof *d);
     return true;
 }
@@ -112,13 +146,14 @@ void json_apply_edit(struct engine_value *document, const struct json_edit *e)
 {
     uint8_t root[JSON_PACKED_MAX];
     struct document *d = document_of(document);
-    set_root(d, bytes_view(root, json_edit_apply(d->root, e, root)));
+    set_root(d, bytes_view(root, json_edit_apply(json_root(document), e, root)));
 }
 
 static size_t count_bytes(const struct engine_value *v)
 {
     const struct document *d = document_of(v);
-    return sizeof *d + d->size + (d->root != NULL ? tree_bytes_below(d->root) : 0);
+    json_ref root = json_root(v);
+    return sizeof *d + outside_bytes(d) + (root != NULL ? tree_bytes_below(root) : 0);
 }
 
 static enum rc apply(struct engine_value *v, struct bytes effect)
@@ -184,10 +219,10 @@ static bool save_frozen(struct frozen *f, struct buf *out)
 /* Who saves the current version waits for all of it anyway, so that is one edit. */
 static bool save(struct engine_value *v, struct engine_cursor *cursor, struct buf *out)
 {
-    struct document *d = document_of(v);
-    if (cursor->frozen) return d->frozen->has_root && save_frozen(d->frozen, out);
-    if (d->root != NULL)
-        json_add_edit(out, &(struct json_edit){.verb = EDIT_SET, .value = d->root});
+    struct frozen *f = cursor->frozen ? v->activity->frozen : NULL;
+    if (f != NULL) return f->has_root && save_frozen(f, out);
+    if (json_root(v) != NULL)
+        json_add_edit(out, &(struct json_edit){.verb = EDIT_SET, .value = json_root(v)});
     return false;
 }
 

@@ -42,13 +42,15 @@ _Thread_local const struct exec *engine_opener;
 static struct engine_value *first_queued(struct engines *all)
 {
     struct engine_link *first = all->queue.next;
-    return first == &all->queue ? NULL : container_of(first, struct engine_value, queue);
+    return first == &all->queue ? NULL : container_of(first, struct engine_activity, queue)->value;
 }
 
 static void enqueue(struct engines *all, struct engine_value *v)
 {
-    v->queue = (struct engine_link){.next = &all->queue, .prev = all->queue.prev};
-    v->queue.prev->next = v->queue.next->prev = &v->queue;
+    struct engine_link *link = &engine_value_activity(v)->queue;
+    if (link->next != NULL) return;
+    *link = (struct engine_link){.next = &all->queue, .prev = all->queue.prev};
+    link->prev->next = link->next->prev = link;
 }
 
 static bool run_upkeep(struct task *t, uint32_t budget_us)
@@ -67,7 +69,7 @@ void engine__committed(const struct exec *x, const struct change *c)
     struct engine_value *v = engine_value_of(c->e.record);
     if (s->engines == NULL && s->origin == NULL) return;
     if (v->type->committed != NULL) v->type->committed(v, x, &c->key);
-    if (s->origin != NULL || v->type->work == NULL || v->queue.next != NULL) return;
+    if (s->origin != NULL || v->type->work == NULL) return;
     enqueue(s->engines, v);
     task_wake(&s->reactor.tasks, &s->engines->upkeep);
 }

@@ -60,12 +60,35 @@ enum rc engine_value_apply(struct engine_value *v, struct bytes effect)
     return rc;
 }
 
+struct engine_activity *engine_value_activity(struct engine_value *v)
+{
+    if (v->activity != NULL) return v->activity;
+    v->activity = mem_alloc(MEM_EXEC, sizeof *v->activity);
+    *v->activity = (struct engine_activity){.value = v};
+    return v->activity;
+}
+
+struct value_walk *engine_value_walk(const struct engine_value *v)
+{
+    return v->activity != NULL ? v->activity->walk : NULL;
+}
+
+void engine_value_rest(struct engine_value *v)
+{
+    struct engine_activity *a = v->activity;
+    if (a == NULL || a->walk != NULL || a->queue.next != NULL || a->frozen != NULL) return;
+    mem_free(MEM_EXEC, a, sizeof *a);
+    v->activity = NULL;
+}
+
 void engine_value_dequeue(struct engine_value *v)
 {
-    if (v->queue.next == NULL) return;
-    v->queue.next->prev = v->queue.prev;
-    v->queue.prev->next = v->queue.next;
-    v->queue = (struct engine_link){.next = NULL};
+    struct engine_activity *a = v->activity;
+    if (a == NULL || a->queue.next == NULL) return;
+    a->queue.next->prev = a->queue.prev;
+    a->queue.prev->next = a->queue.next;
+    a->queue = (struct engine_link){.next = NULL};
+    engine_value_rest(v);
 }
 
 /* ---- saving */
@@ -97,14 +120,15 @@ size_t engine_value_saved_bytes(const struct engine_value *v, size_t overhead)
 void engine_value_save_early(struct engine_value *v, struct bytes effect)
 {
     void *node = &effect;
-    if (!v->walk->quiet) v->walk->see(v->walk, &node, 1);
+    struct value_walk *w = v->activity->walk;
+    if (!w->quiet) w->see(w, &node, 1);
 }
 
 void engine_walk_begin(struct value_walk *w, struct engine_value *v)
 {
     w->engine = v;
     w->cursor = (struct engine_cursor){.frozen = true};
-    v->walk = w;
+    engine_value_activity(v)->walk = w;
     v->type->freeze(v, true);
 }
 
@@ -121,7 +145,8 @@ bool engine_walk_step(struct value_walk *w)
     if (more) return true;
     if (!w->quiet) w->see(w, NULL, 0);
     v->type->freeze(v, false);
-    v->walk = NULL;
+    v->activity->walk = NULL;
+    engine_value_rest(v);
     w->engine = NULL;
     return false;
 }
@@ -149,7 +174,8 @@ static bool full_free_slice(void *full, uint32_t max)
 {
     struct engine_value *v = full;
     engine_value_dequeue(v);
-    if (v->walk != NULL && engine_walk_step(v->walk)) return false;
+    struct value_walk *walk = engine_value_walk(v);
+    if (walk != NULL && engine_walk_step(walk)) return false;
     mem_retag(MEM_DATA, MEM_ENGINE, v->retagged);
     v->retagged = 0;
     return v->type->free_slice(v, max);

@@ -24,12 +24,18 @@ struct value_walk;
 struct engine_link {
     struct engine_link *next, *prev; /* NULL: in no list */
 };
-struct engine_value { /* the keyspace's part: a type does not touch it */
-    const struct engine_type *type;
+/* What a value needs only while it is being saved or has work. It lies apart, so that small values stay small. */
+struct engine_activity {
+    struct engine_value *value;
     struct value_walk *walk;  /* that saves the frozen version; NULL: none */
     struct engine_link queue; /* of its shard's values that want `work` */
-    int64_t counted;          /* bytes at the last commit */
-    int64_t retagged;         /* of them, moved from MEM_ENGINE to MEM_DATA */
+    void *frozen;             /* A type may keep its frozen version here. */
+};
+struct engine_value { /* the keyspace's part: a type does not touch it */
+    const struct engine_type *type;
+    struct engine_activity *activity; /* NULL: it has none */
+    int64_t counted;                  /* bytes at the last commit */
+    int64_t retagged;                 /* of them, moved from MEM_ENGINE to MEM_DATA */
 };
 
 struct engine_cursor {
@@ -53,7 +59,8 @@ struct engine_type {
     uint8_t id; /* its enum value_type, ENGINE_TYPE_FIRST … LAST; logged, so never reused */
     bool may_be_empty; /* else RESTORE refuses an empty value; commands delete theirs themselves */
     bool never_evicted;
-    bool may_be_offloaded; /* nothing points at a value, and it has no `work` and no `committed` */
+    bool
+        may_be_offloaded; /* It has no `work`, and nothing points at a value unless it has `stand_in`. */
 
     struct engine_value *(*create)(void); /* empty and small: cannot fail */
     /* Frees about `max` elements; true: the value is gone. No other hook follows the first call. */
@@ -72,7 +79,14 @@ struct engine_type {
     /* Optional: the value is being committed under this key, by any command or by replay. It is not logged yet. */
     void (*committed)(struct engine_value *v, const struct exec *x, const struct db_key *key);
 
-    /* Optional, for values that name each other's keys (shard/exec/links.h): the error that refuses a RENAME, or NULL; and what
+    /* Optional, for values that an index points at. `stand_in` makes a small value, or NULL, that has the place of v in the index
+     * while v is on disk. `hand_over` moves that place from either of the two to the other. The keyspace frees the stand-in. */
+    struct engine_value *(*stand_in)(const struct engine_value *v);
+    void (*hand_over)(struct engine_value *from, struct engine_value *to);
+
+    /* Optional, for values that name each other's keys: name i, without the prefix of the workspace. False: there is none. */
+    bool (*link)(const struct engine_value *v, uint32_t i, struct bytes *name_out);
+    /* Optional, for such values (shard/exec/links.h): the error that refuses a RENAME, or NULL; and what
      * follows one. Neither is called in replay. */
     const char *(*may_rename)(struct exec *x, const struct engine_value *v, struct bytes key);
     void (*renamed)(struct exec *x, struct bytes from, struct bytes to);
@@ -108,6 +122,10 @@ static inline struct engine_value *engine_value_of(const struct record *r)
 {
     return record_out(r)->ptr;
 }
+
+/* Returns the value's activity, which is made if it has none. engine_value_rest() frees one that has nothing left in it. */
+struct engine_activity *engine_value_activity(struct engine_value *v);
+void engine_value_rest(struct engine_value *v);
 
 /* While frozen: saves a part of the frozen version now, because it is about to change. */
 void engine_value_save_early(struct engine_value *v, struct bytes effect);

@@ -36,4 +36,7 @@ struct value_walk;
 void engine_walk_begin(struct value_walk *w, struct engine_value *v);
 bool engine_walk_step(struct value_walk *w);
 
+struct engine_value;
+struct value_walk *engine_value_walk(const struct engine_value *v); /* NULL: none saves it */
+
 #endif

@@ -77,7 +77,7 @@ bool value_walk_fits(const struct record *r)
 {
     const struct table *t = table_of(r);
     if (record_is_engine(r))
-        return engine_value_of(r)->walk == NULL && value_len(r) > 0 &&
+        return engine_value_walk(engine_value_of(r)) == NULL && value_len(r) > 0 &&
                value_bytes(r) > ENGINE_PIECE_BYTES;
     if (t == NULL || t->count < VALUE_WALK_LEN_MIN || (t->flags & TABLE_WATCHED)) return false;
     return record_type(r) != VALUE_HASH || hash_times(r) == 0;
