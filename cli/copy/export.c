@@ -8,6 +8,7 @@
 
 #include "cli/backup/store.h"
 #include "cli/copy/definitions.h"
+#include "cli/copy/for_redis8.h"
 #include "shard/base/clock.h"
 #include "shard/base/crc.h"
 #include "shard/rdb/types.h"
@@ -19,10 +20,13 @@ static const char epilogue[] =
     "redis-server 7.0 and later, Valkey and Moon load the file, as dump.rdb in an empty "
     "directory.\n"
     "Of a cluster it holds all slots, one group after the other. The nodes go on serving.\n"
+    "With --for redis8 it also holds indexes, suggestions and vector sets, and needs Redis 8.\n"
     "What only Moon can load is left out and named, unless --for moon is given.\n"
     "\nexamples:\n"
     "  moonctl export rdb /backup/monday.rdb\n"
     "  moonctl export rdb /tmp/dump.rdb -p 7000 --alone\n";
+
+enum reader { FOR_REDIS, FOR_REDIS8, FOR_MOON };
 
 struct kind { /* of values that not every Redis loads */
     char name[16], example[48];
@@ -32,11 +36,13 @@ struct export
 {
     const char *words[2];
     struct peer node;
-    uint32_t for_moon;
+    uint32_t reader; /* enum reader */
+    bool keeps; /* Definitions for Redis 8 are being kept. They are written before the first key. */
+    struct kept_definitions kept;
     bool alone;
     FILE *file;
-    struct buf out, args, kinds;
-    uint64_t crc, keys, definitions, entries;
+    struct buf out, args, kinds, value, later;
+    uint64_t crc, keys, indexes, definitions, entries;
     int64_t db;
 };
 
@@ -66,12 +72,20 @@ static bool is_private(const char *module)
     return strncmp(module, "moon", 4) == 0;
 }
 
-static void add_key(struct export *e, const struct snapshot *s)
+static void add_kept(struct export *e)
+{
+    if (e->keeps) e->indexes = kept_definitions_write(&e->kept, &e->out);
+    e->keeps = false;
+}
+
+static void add_key(struct export *e, struct snapshot *s)
 {
     const struct rdb_file *f = &s->file;
-    if (!e->for_moon && s->module[0] != 0) count_kind(e, s->module, f->key);
-    if (!e->for_moon && s->type > RDB_STREAM_3) count_kind(e, "", f->key);
-    if (!e->for_moon && is_private(s->module)) return;
+    add_kept(e);
+    if (e->reader == FOR_REDIS8) rewrite_for_redis8(s, &e->value);
+    if (e->reader != FOR_MOON && s->module[0] != 0) count_kind(e, s->module, f->key);
+    if (e->reader != FOR_MOON && s->type > RDB_STREAM_3) count_kind(e, "", f->key);
+    if (e->reader != FOR_MOON && is_private(s->module)) return;
     if (f->db != e->db) {
         buf_add_byte(&e->out, RDB_OP_DB);
         rdb_add_length(&e->out, (uint64_t)(e->db = f->db));
@@ -87,6 +101,44 @@ static void add_key(struct export *e, const struct snapshot *s)
     e->keys++;
 }
 
+/* Linking a large vector set takes longer than a node waits for its reader, so the sets are rewritten after the snapshot. */
+struct later_key {
+    uint32_t db;
+    int64_t expire_ms;
+    size_t key_bytes, value_bytes; /* Both follow. */
+};
+
+static void add_key_now_or_later(struct export *e, struct snapshot *s)
+{
+    const struct later_key head = {s->file.db, s->file.expire_ms, s->file.key.len, s->value.len};
+    if (e->reader != FOR_REDIS8 || strcmp(s->module, VECTOR_SET) != 0) {
+        add_key(e, s);
+        return;
+    }
+    buf_add(&e->later, &head, sizeof head);
+    buf_add_bytes(&e->later, s->file.key);
+    buf_add_bytes(&e->later, s->value);
+}
+
+static void add_later_keys(struct export *e, bool wanted)
+{
+    struct later_key head;
+    for (size_t at = 0; wanted && at < e->later.len; at += head.key_bytes + head.value_bytes) {
+        memcpy(&head, e->later.data + at, sizeof head);
+        at += sizeof head;
+        struct snapshot s = {.file = {.db = head.db,
+                                      .expire_ms = head.expire_ms,
+                                      .key = bytes_view(e->later.data + at, head.key_bytes)},
+                             .value =
+                                 bytes_view(e->later.data + at + head.key_bytes, head.value_bytes),
+                             .type = RDB_MODULE,
+                             .module = VECTOR_SET};
+        add_key(e, &s);
+        write_out(e);
+    }
+    buf_free(&e->later);
+}
+
 /* All groups have the same definitions: the first speaks for them. */
 static void add_unit(struct export *e, struct bytes field, const struct slot_set *slots, bool first)
 {
@@ -94,9 +146,10 @@ static void add_unit(struct export *e, struct bytes field, const struct slot_set
     if (!unit_of_field(field, &e->args, &u) ||
         !(u.slot == UINT16_MAX ? first : slot_set_has(slots, u.slot)))
         return;
-    e->definitions += definition_name(&u, (char[40]){0}).data != NULL;
+    e->definitions += definition_name(&u, (char[40]){0}).data != NULL &&
+                      !(e->keeps && kept_definitions_add(&e->kept, &u));
     e->entries += u.engine == ENGINE_HISTORY && u.kind == HISTORY_ENTRY;
-    if (e->for_moon) rdb_save_about(&e->out, UNIT_FIELD, field);
+    if (e->reader == FOR_MOON) rdb_save_about(&e->out, UNIT_FIELD, field);
 }
 
 static void add_snapshot(struct export *e, struct peer *p, const struct slot_set *slots, bool first)
@@ -104,7 +157,8 @@ static void add_snapshot(struct export *e, struct peer *p, const struct slot_set
     struct snapshot s;
     enum rdb_what what = snapshot_open(&s, p, NULL) ? RDB_ABOUT : RDB_BAD;
     while (what != RDB_BAD && !ferror(e->file) && (what = snapshot_next(&s)) != RDB_END) {
-        if (what == RDB_KEY && slot_set_has(slots, slot_of_key(s.file.key))) add_key(e, &s);
+        if (what == RDB_KEY && slot_set_has(slots, slot_of_key(s.file.key)))
+            add_key_now_or_later(e, &s);
         if (what == RDB_ABOUT && bytes_is(s.file.key, UNIT_FIELD))
             add_unit(e, s.file.value, slots, first);
         if (what == RDB_FUNCTIONS && first) {
@@ -149,6 +203,7 @@ static enum cli_exit add_all(struct export *e)
         if (e->alone && members.cluster)
             fprintf(stderr, "only the slots %s of the cluster are exported\n",
                     slot_set_text(&slots).text);
+        add_later_keys(e, p.failure == CLI_OK);
         cli_progress_end();
         code = peer_check(&p);
         peer_close(&p);
@@ -161,8 +216,17 @@ static enum cli_exit add_all(struct export *e)
 static void report(const struct export *e)
 {
     printf("%s: %s\n", e->words[1], keys_text(e->keys).text);
+    if (e->indexes > 0)
+        fprintf(stderr,
+                "indexes and dictionaries, which need a Redis with the search module: %llu\n",
+                (unsigned long long)e->indexes);
     EACH_IN (const struct kind, k, &e->kinds) {
-        if (is_private(k->name))
+        if (e->reader == FOR_REDIS && strcmp(k->name, VECTOR_SET) == 0)
+            fprintf(
+                stderr,
+                "left out without --for redis8, since only Moon has the type %s: %s, such as %s\n",
+                k->name, keys_text(k->count).text, k->example);
+        else if (is_private(k->name))
             fprintf(stderr, "left out, since only Moon has the type %s: %s, such as %s\n", k->name,
                     keys_text(k->count).text, k->example);
         else
@@ -171,7 +235,7 @@ static void report(const struct export *e)
                     k->name[0] != 0 ? "a Redis with the module type " : "a Redis newer than 7.2",
                     k->name);
     }
-    if (!e->for_moon && e->definitions + e->entries > 0)
+    if (e->reader != FOR_MOON && e->definitions + e->entries > 0)
         fprintf(stderr,
                 "left out: %llu definitions of indexes, dictionaries, workspaces and retention "
                 "rules, %llu entries of history\n",
@@ -188,7 +252,10 @@ static enum cli_exit run(struct export *e)
         return cli_fail(CLI_FAILED, NULL, "export: cannot write %s: %s", e->words[1],
                         strerror(errno));
     rdb_save_head(&e->out, "7.0.0", clock_wall_us(&clock_real) / 1000000);
+    e->keeps = e->reader == FOR_REDIS8;
+    if (e->keeps) kept_definitions_init(&e->kept);
     enum cli_exit code = add_all(e);
+    add_kept(e);
     write_out(e);
     rdb_save_end(&e->out, e->crc);
     write_out(e);
@@ -204,15 +271,17 @@ static enum cli_exit run(struct export *e)
 
 enum cli_exit cli_export(int argc, char **argv)
 {
-    static const char *const readers[] = {"redis", "moon", NULL};
+    static const char *const readers[] = {"redis", "redis8", "moon", NULL};
     struct export e = {.node = PEER("export"),
                        .db = -1,
                        .out.tag = MEM_CONN,
                        .args.tag = MEM_CONN,
-                       .kinds.tag = MEM_CONN};
+                       .kinds.tag = MEM_CONN,
+                       .value.tag = MEM_CONN,
+                       .later.tag = MEM_CONN};
     // clang-format off
     const struct args_option options[] = {
-        {.name = "for", .kind = ARGS_CHOICE, .target = &e.for_moon, .choices = readers, .help = "redis, or moon: with graphs, queues, indexes and history"},
+        {.name = "for", .kind = ARGS_CHOICE, .target = &e.reader, .choices = readers, .help = "redis; redis8: with indexes, suggestions and vector sets; moon: with graphs, queues, indexes and history"},
         {.name = "alone", .kind = ARGS_FLAG, .target = &e.alone, .help = "only this node's slots, not its cluster"},
         PEER_OPTIONS(&e.node),
     };
@@ -229,5 +298,6 @@ enum cli_exit cli_export(int argc, char **argv)
     buf_free(&e.out);
     buf_free(&e.args);
     buf_free(&e.kinds);
+    buf_free(&e.value);
     return code;
 }

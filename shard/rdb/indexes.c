@@ -8,6 +8,7 @@
 #include "shard/base/codec.h"
 #include "shard/base/log.h"
 #include "shard/base/num.h"
+#include "shard/rdb/indexes_priv.h"
 #include "shard/rdb/module.h"
 #include "shard/rdb/rdb.h"
 
@@ -18,18 +19,23 @@ enum {
     WITH_COORDINATES = 23,
     WITH_INDEX_ALL = 24
 };
-enum { TEXT = 1, NUMERIC = 2, GEO = 4, TAG = 8, VECTOR = 16, GEOSHAPE = 32 };
-enum { FLAT, HNSW, TIERED };
-enum {
-    OFFSETS = 1,
-    FIELD_BITS = 2,
-    STOP_WORDS = 8,
-    FREQUENCIES = 16,
-    BYTE_OFFSETS = 64,
-    SYNONYMS = 256
-};
-#define DEFAULT_EF_RUNTIME 10u /* Moon chooses better */
 #define WORDS_PER_COMMAND 500u
+
+const char *const index_vector_types[] = {"FLOAT32", "FLOAT64", "BFLOAT16",
+                                          "FLOAT16", "INT8",    "UINT8"};
+const unsigned char index_vector_type_bytes[] = {4, 8, 2, 2, 1, 1};
+const char *const index_metrics[] = {"L2", "IP", "COSINE"};
+const char *const index_field_options[] = {
+    "SORTABLE", "NOSTEM",         "NOINDEX", "PHONETIC",   NULL,
+    "UNF",      "WITHSUFFIXTRIE", NULL,      "INDEXEMPTY", "INDEXMISSING"};
+const char *const index_rule_options[] = {"FILTER", "LANGUAGE_FIELD", "SCORE_FIELD",
+                                          "PAYLOAD_FIELD"};
+const char *const index_languages[] = {
+    "english",   "arabic",     "basque",     "catalan", "chinese",    "danish",
+    "dutch",     "finnish",    "french",     "german",  "greek",      "hindi",
+    "hungarian", "italian",    "indonesian", "irish",   "lithuanian", "nepali",
+    "norwegian", "portuguese", "romanian",   "russian", "spanish",    "swedish",
+    "tamil",     "turkish",    "armenian",   "serbian", "yiddish"};
 
 struct reader {
     struct rdb_in *in;
@@ -167,12 +173,23 @@ static const char *choose(struct reader *r, const char *const *names, size_t cou
     return names[v < count ? v : 0];
 }
 
+/* Older versions have an initial capacity before the three numbers. Newer ones have a fraction, EPSILON, right behind them. */
+static void read_graph_options(struct reader *r, struct words *options)
+{
+    uint64_t n[4] = {0};
+    for (uint32_t i = 0; i < 3; i++)
+        n[i] = number(r);
+    bool has_capacity = rdb_module_peek(r->in) == RDB_PART_UNSIGNED;
+    if (has_capacity) n[3] = number(r);
+    add_count(options, "M", n[has_capacity]);
+    add_count(options, "EF_CONSTRUCTION", n[has_capacity + 1]);
+    /* Moon chooses better than Redis's default. */
+    if (n[has_capacity + 2] != DEFAULT_EF_RUNTIME)
+        add_count(options, "EF_RUNTIME", n[has_capacity + 2]);
+}
+
 static void read_vector(struct reader *r)
 {
-    static const char *const types[] = {"FLOAT32", "FLOAT64", "BFLOAT16",
-                                        "FLOAT16", "INT8",    "UINT8"};
-    static const uint8_t type_bytes[] = {4, 8, 2, 2, 1, 1};
-    static const char *const metrics[] = {"L2", "IP", "COSINE"};
     struct words options = {.all.tag = MEM_EXEC};
     uint64_t bytes = r->version >= WITH_VECTOR_BYTES ? number(r) : 0, algorithm = number(r);
     if (algorithm == TIERED) {
@@ -181,19 +198,13 @@ static void read_vector(struct reader *r)
     }
     uint64_t type = number(r), dim = number(r);
     add_word(&options, "TYPE");
-    add_word(&options, choose(r, types, COUNT_OF(types), type));
+    add_word(&options, choose(r, index_vector_types, COUNT_OF(index_vector_types), type));
     add_count(&options, "DIM", dim);
     add_word(&options, "DISTANCE_METRIC");
-    add_word(&options, choose(r, metrics, COUNT_OF(metrics), number(r)));
-    r->lost = r->lost || (bytes != 0 && bytes != dim * type_bytes[type]);
+    add_word(&options, choose(r, index_metrics, COUNT_OF(index_metrics), number(r)));
+    r->lost = r->lost || (bytes != 0 && bytes != dim * index_vector_type_bytes[type]);
     if (r->version >= WITH_SEVERAL_VECTORS) (void)number(r);
-    if (algorithm == HNSW) {
-        (void)number(r); /* the initial capacity */
-        add_count(&options, "M", number(r));
-        add_count(&options, "EF_CONSTRUCTION", number(r));
-        uint64_t ef = number(r);
-        if (ef != DEFAULT_EF_RUNTIME) add_count(&options, "EF_RUNTIME", ef);
-    }
+    if (algorithm == HNSW) read_graph_options(r, &options);
     add_word(&r->schema, "VECTOR");
     add_count(&r->schema, algorithm == FLAT ? "FLAT" : "HNSW", options.count);
     move(&r->schema, &options);
@@ -226,9 +237,6 @@ static void read_type(struct reader *r, uint64_t type)
 
 static void read_field(struct reader *r)
 {
-    static const char *const options[] = {"SORTABLE",   "NOSTEM",      "NOINDEX",        "PHONETIC",
-                                          NULL,         "UNF",         "WITHSUFFIXTRIE", NULL,
-                                          "INDEXEMPTY", "INDEXMISSING"};
     struct words name = {.all.tag = MEM_EXEC};
     add(&name, text(r));
     if (r->version >= WITH_PATHS && number(r) != 0) {
@@ -240,10 +248,10 @@ static void read_field(struct reader *r)
     uint64_t type = number(r), bits = number(r);
     (void)number(r);
     read_type(r, type);
-    for (uint32_t i = 0; i < COUNT_OF(options); i++) {
-        if (options[i] == NULL || !(bits >> i & 1)) continue;
-        add_word(&r->schema, options[i]);
-        if (strcmp(options[i], "PHONETIC") == 0) add_word(&r->schema, "dm:en");
+    for (uint32_t i = 0; i < COUNT_OF(index_field_options); i++) {
+        if (index_field_options[i] == NULL || !(bits >> i & 1)) continue;
+        add_word(&r->schema, index_field_options[i]);
+        if (strcmp(index_field_options[i], "PHONETIC") == 0) add_word(&r->schema, "dm:en");
     }
     pass_numbers(r);
 }
@@ -260,27 +268,19 @@ static void read_list(struct reader *r, const char *name)
 
 static void read_rule(struct reader *r)
 {
-    static const char *const options[] = {"FILTER", "LANGUAGE_FIELD", "SCORE_FIELD",
-                                          "PAYLOAD_FIELD"};
-    static const char *const languages[] = {
-        "english",   "arabic",     "basque",     "catalan", "chinese",    "danish",
-        "dutch",     "finnish",    "french",     "german",  "greek",      "hindi",
-        "hungarian", "italian",    "indonesian", "irish",   "lithuanian", "nepali",
-        "norwegian", "portuguese", "romanian",   "russian", "spanish",    "swedish",
-        "tamil",     "turkish",    "armenian",   "serbian", "yiddish"};
     add_word(&r->head, "ON");
     add(&r->head, text(r));
     read_list(r, "PREFIX");
-    for (size_t i = 0; i < COUNT_OF(options); i++) {
+    for (size_t i = 0; i < COUNT_OF(index_rule_options); i++) {
         if (number(r) == 0) continue;
         struct bytes value = text(r);
         if (bytes_is(value, "__language")) continue; /* Old versions always said it. */
-        add_word(&r->head, options[i]);
+        add_word(&r->head, index_rule_options[i]);
         add(&r->head, value);
     }
     add_real(&r->head, "SCORE", real(r));
     add_word(&r->head, "LANGUAGE");
-    add_word(&r->head, choose(r, languages, COUNT_OF(languages), number(r)));
+    add_word(&r->head, choose(r, index_languages, COUNT_OF(index_languages), number(r)));
     if (r->version >= WITH_INDEX_ALL) (void)number(r);
 }
 

@@ -76,6 +76,19 @@ void rdb_save_module_effect(struct buf *out, struct bytes effect)
     buf_add_bytes(out, effect);
 }
 
+void rdb_module_add_name(struct buf *out, const char *name, uint32_t version)
+{
+    rdb_add_length(out, id_of(name, version));
+}
+
+void rdb_module_add_c_text(struct buf *out, struct bytes text)
+{
+    buf_add_byte(out, RDB_PART_TEXT);
+    rdb_add_length(out, text.len + 1);
+    buf_add_bytes(out, text);
+    buf_add_byte(out, 0);
+}
+
 void rdb_save_module_end(struct buf *out)
 {
     buf_add_byte(out, RDB_PART_END);

@@ -8,6 +8,9 @@
 /* A value is this number as a length, its effects, and the end. */
 uint64_t rdb_module_id(const struct engine_type *type);
 void rdb_save_module_effect(struct buf *out, struct bytes effect);
+/* The number of any module type, whose name has 9 characters. */
+void rdb_module_add_name(struct buf *out, const char *name, uint32_t version);
+void rdb_module_add_c_text(struct buf *out, struct bytes text); /* with a zero byte behind it */
 void rdb_save_module_end(struct buf *out);
 void rdb_save_module(struct buf *out, const struct record *r);
 /* *out is the caller's to free, also after a failure. */
