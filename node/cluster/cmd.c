@@ -698,6 +698,8 @@ static void run_help(struct call *c)
         "    Return key names stored by current node in a slot.",
         "GROUP (INFO|MODE <async|sync|sync-fsync> [MIN-IN-SYNC <count>])",
         "    Show who is in sync in this node's group, or set when its writes are acknowledged.",
+        "FLUSHSLOT <slot> [ASYNC|SYNC]",
+        "    Delete the keys of a slot of this node.",
         "FLUSHSLOTS",
         "    Delete current node own slots information.",
         "INFO",

@@ -44,7 +44,8 @@ static void add_keys(struct conn *c, const struct request *rq, void *ctx)
     if ((spec->flags & CMD_PUBSUB) || (spec->key_flags & KEY_NOT_KEY)) return;
     k->undeclared |= spec->spread == SPREAD_SCRIPT;
     if (spec->keys.first == 0 && spec->key_specs_count == 0) {
-        k->flushes |= spec->opcode == OP_FLUSHALL || spec->opcode == OP_FLUSHDB;
+        k->flushes |=
+            (spec->flags & CMD_WRITE) && (spec->acl & ACL_KEYSPACE) && spec->opcode != OP_SWAPDB;
         k->undeclared |= (spec->flags & CMD_WRITE) != 0;
         return;
     }

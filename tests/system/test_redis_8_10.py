@@ -1,11 +1,13 @@
 """The core commands of Redis 8.10, as its documentation describes them, and Valkey's rules about databases."""
 import random
+import re
+from pathlib import Path
 
 import pytest
 
 from moonlib.psync import assert_equal, follow
 from moonlib.resp import encode
-from moonlib.server import start_moon
+from moonlib.server import ROOT, start_moon
 from moonlib.together import until
 from moonlib.workspaces import Workspace, refusal
 
@@ -111,3 +113,14 @@ def test_a_user_stays_in_its_databases(c, node):
     assert c.pipeline([("SELECT", 2), ("DBSIZE",)])[1] == 0
     c.call("ACL", "SETUSER", "u", "alldbs")
     assert u.call("SELECT", 5) == b"OK"
+
+
+def test_every_command_of_redis_and_valkey_exists_or_the_manual_says_why_not(c):
+    ours = {name.decode().upper().replace("|", " ") for name in c.call("COMMAND", "LIST")}
+    containers = {name.split()[0] for name in ours if " " in name}
+    theirs = {name for path in Path(ROOT, "tests/fixtures/command-names").glob("*.txt") for name in path.read_text().splitlines()}
+    # A name of two words may be one command whose first argument chooses what it does, such as FT.CURSOR READ.
+    missing = {name for name in theirs - ours if name.split()[0] not in ours - containers}
+    page = Path(ROOT, "docs/reference/compatibility/README.md").read_text().split("## Commands that Moon lacks")[1].split("\n## ")[0]
+    excused = {name for names in re.findall(r"^\| ([A-Z ,]+) \| .{20,} \|$", page, re.M) for name in names.split(", ")}
+    assert len(theirs) > 580 and missing == excused
