@@ -1,5 +1,6 @@
 #include "engines/sketch/cuckoo.h"
 
+#include "engines/sketch/defaults.h"
 #include "shard/base/murmur.h"
 
 #define NO_PLACE UINT64_MAX
@@ -117,7 +118,9 @@ enum rc cuckoo_add(struct cuckoo *c, struct exec *x, struct bytes item)
     uint32_t tables = c->sketch.planes_count;
     sketch_will_change(&c->sketch);
     if (!change(c, tables, p, 0, p.byte) && !push_in(c, tables - 1, p)) {
-        if (c->head.expansion == 0 || tables >= CUCKOO_TABLES_MAX) return RC_NOSPACE;
+        /* An effect from the WAL was accepted under the setting of its time and node. */
+        if (c->head.expansion == 0 || (x != NULL && tables >= filter_defaults.cuckoo_tables_max))
+            return RC_NOSPACE;
         enum rc rc = add_table(c, x);
         if (rc != RC_OK) return rc;
         c->head.tables++;

@@ -6,8 +6,6 @@
 
 #include "engines/sketch/sketch.h"
 
-#define CUCKOO_TABLES_MAX 32u
-
 /* The head, byte for byte as CF.SCANDUMP gives it. Table i has buckets * expansion^i buckets. */
 struct __attribute__((packed)) cuckoo_head {
     uint64_t items, buckets, deletes, tables;

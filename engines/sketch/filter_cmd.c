@@ -4,6 +4,7 @@
 #include "engines/sketch/bloom.h"
 #include "engines/sketch/commands.h"
 #include "engines/sketch/cuckoo.h"
+#include "engines/sketch/defaults.h"
 #include "engines/sketch/edit.h"
 
 #define ERR_NOT_FOUND "ERR not found"
@@ -11,9 +12,14 @@
 #define EXPANSION_MAX 32768
 #define CHUNK_BYTES (1u << 20)
 
-static const struct bloom_shape usual_bloom = {.error = 0.01, .capacity = 100, .expansion = 2};
-static const struct cuckoo_shape usual_cuckoo = {
-    .capacity = 1024, .bucket_size = 2, .max_moves = 20, .expansion = 1};
+struct filter_defaults filter_defaults = {.bloom_error = 0.01,
+                                          .bloom_capacity = 100,
+                                          .bloom_expansion = 2,
+                                          .cuckoo_capacity = 1024,
+                                          .cuckoo_bucket_size = 2,
+                                          .cuckoo_max_moves = 20,
+                                          .cuckoo_expansion = 1,
+                                          .cuckoo_tables_max = 32};
 
 /* ---- arguments */
 
@@ -58,7 +64,17 @@ struct insertion {
 
 static struct insertion plain_insertion(void)
 {
-    return (struct insertion){.bloom = usual_bloom, .cuckoo = usual_cuckoo, .first = 2};
+    const struct filter_defaults *d = &filter_defaults;
+    uint32_t least = 2 * d->cuckoo_bucket_size;
+    return (struct insertion){
+        .bloom = {.error = d->bloom_error,
+                  .capacity = d->bloom_capacity,
+                  .expansion = d->bloom_expansion},
+        .cuckoo = {.capacity = d->cuckoo_capacity > least ? d->cuckoo_capacity : least,
+                   .bucket_size = (uint16_t)d->cuckoo_bucket_size,
+                   .max_moves = (uint16_t)d->cuckoo_max_moves,
+                   .expansion = (uint16_t)d->cuckoo_expansion},
+        .first = 2};
 }
 
 /* Takes EXPANSION or NONSCALING at *i. */
@@ -83,7 +99,7 @@ static bool take_insert_options(struct exec *x, enum sketch_type type, struct in
         if (bytes_is(x->argv[i], "NOCREATE")) {
             in->no_create = true;
         } else if (bytes_is(x->argv[i], "CAPACITY")) {
-            if (!take_capacity(x, ++i, type == TYPE_BLOOM ? 1 : 2 * usual_cuckoo.bucket_size,
+            if (!take_capacity(x, ++i, type == TYPE_BLOOM ? 1 : 2 * in->cuckoo.bucket_size,
                                &capacity))
                 return false;
             in->bloom.capacity = in->cuckoo.capacity = (uint64_t)capacity;
@@ -223,8 +239,9 @@ void bf_reserve(struct exec *x)
 
 void cf_reserve(struct exec *x)
 {
-    int64_t capacity, size = usual_cuckoo.bucket_size, moves = usual_cuckoo.max_moves,
-                      expansion = usual_cuckoo.expansion;
+    const struct cuckoo_shape usual = plain_insertion().cuckoo;
+    int64_t capacity, size = usual.bucket_size, moves = usual.max_moves,
+                      expansion = usual.expansion;
     for (uint32_t i = 3; i < x->argc; i += 2) {
         struct bytes name = x->argv[i];
         bool ok = bytes_is(name, "BUCKETSIZE")

@@ -223,6 +223,25 @@ static bool check(const struct engine_value *v)
     return sound;
 }
 
+/* Only heads and pieces lack a command, and they are raw state. A consumer learns which part was replaced. */
+static bool as_json(struct bytes effect, struct buf *out)
+{
+    struct bytes in;
+    uint64_t offset;
+    uint8_t op;
+    while (effect.len > 0) {
+        if (!op_take(&effect, &op, &in)) return false;
+        if (op == SKETCH_PIECE && payload_take(&in, &offset, sizeof offset))
+            buf_addf(out, "{\"op\":\"fill\",\"offset\":%llu,\"bytes\":%zu},",
+                     (unsigned long long)offset, in.len);
+        else if (op == SKETCH_HEAD || op == SKETCH_CREATE)
+            buf_addf(out, "{\"op\":\"replace\"},");
+        else
+            return false;
+    }
+    return true;
+}
+
 // clang-format off
 #define HOOKS(kind)                                                                              \
     static struct engine_value *kind##_create(void) { return &sketch_new(&kind##_kind)->value; } \
@@ -233,7 +252,7 @@ HOOKS(bloom) HOOKS(cuckoo) HOOKS(counts) HOOKS(topk) HOOKS(tdigest)
     {.name = redis_name, .dump_name = own_name, .id = number, .create = kind##_create, .free_slice = free_slice,                  \
      .apply = apply,        .save = sketch_save, .freeze = sketch_freeze, .forms = &kind##_form, .forms_count = 1,                \
      .as_commands = kind##_as_commands, .len = count_elements, .bytes = count_bytes, .saved_bytes = saved_bytes,                  \
-     .digest = sketch_digest, .check = check, .may_be_offloaded = true}
+     .digest = sketch_digest, .check = check, .as_json = as_json, .may_be_offloaded = true}
 const struct engine_type sketch_types[SKETCH_TYPES] = {
     [TYPE_BLOOM] = TYPE(bloom, 16, "MBbloom--", "moon-bf--"),
     [TYPE_CUCKOO] = TYPE(cuckoo, 17, "MBbloomCF", "moon-cf--"),

@@ -173,7 +173,11 @@ static int64_t reply_as_commands(struct reply *out, const struct entry *e)
     if (e->opcode != OP_EFFECT || !entry_next_arg(e, &at, &id) || !entry_next_arg(e, &at, &effect))
         return 0;
     const struct engine_type *type = id.len == 1 ? engine_type_by_id(id.data[0]) : NULL;
-    if (type != NULL && type->as_commands != NULL) (void)type->as_commands(effect, &rows.commands);
+    if (type == NULL || type->as_commands == NULL || type->as_commands(effect, &rows.commands))
+        return rows.count;
+    rows.commands.exact =
+        false; /* Nobody replays a history, so a sample that follows rules is a TS.ADD. */
+    (void)type->as_commands(effect, &rows.commands);
     return rows.count;
 }
 

@@ -75,15 +75,40 @@ void summary_add(struct summary *s, struct sample sample, uint32_t work)
     add_sample(s, sample, work);
 }
 
+/* For a summary that has a number already, and no further work. */
+static uint32_t add_plain_until(struct summary *s, const struct sample *samples, uint32_t count,
+                                int64_t last)
+{
+    double sum = s->sum, min = s->min, max = s->max, newest = s->last;
+    uint32_t i = 0, nans = 0;
+    for (; i < count && samples[i].time <= last; i++) {
+        double value = samples[i].value;
+        if (unlikely(isnan(value))) {
+            nans++;
+            continue;
+        }
+        sum += newest = value;
+        min = value < min ? value : min;
+        max = value > max ? value : max;
+    }
+    s->count += i - nans;
+    s->nans += nans;
+    s->sum = sum;
+    s->min = min;
+    s->max = max;
+    s->last = newest;
+    return i;
+}
+
 uint32_t summary_add_until(struct summary *s, const struct sample *samples, uint32_t count,
                            int64_t last, uint32_t work)
 {
     struct summary own = *s; /* in registers */
     uint32_t i = 0;
-    for (; i < count && samples[i].time <= last; i++)
+    for (; i < count && samples[i].time <= last && (work != 0 || own.count == 0); i++)
         add_sample(&own, samples[i], work);
     *s = own;
-    return i;
+    return i + add_plain_until(s, samples + i, count - i, last);
 }
 
 void summary_include(struct summary *s, double value)

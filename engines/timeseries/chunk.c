@@ -176,11 +176,86 @@ bool decoder_take(struct decoder *d, struct sample *out, uint32_t count)
     return coder_bytes(&d->coder) <= d->data.len;
 }
 
-uint32_t chunk_decode(const struct chunk *c, struct sample out[static CHUNK_SAMPLES_MAX])
+/* ---- reading a chunk in memory. Its bits are sound, so nothing is checked. A range query spends most of its time here. */
+
+HOT_INLINE uint64_t word_at(const uint8_t *data, size_t bit)
 {
-    struct decoder d =
-        decoder_new(c->first, c->coder.raw, bytes_view(c->data, coder_bytes(&c->coder)));
-    bool ok = decoder_take(&d, out, c->coder.count);
-    assert(ok);
-    return c->coder.count;
+    uint64_t word;
+    memcpy(&word, data + bit / 8, sizeof word);
+    return word >> bit % 8;
+}
+
+/* All 64 bits. */
+HOT_INLINE uint64_t whole_word_at(const uint8_t *data, size_t bit)
+{
+    return word_at(data, bit) | (uint64_t)data[(bit + 63) / 8] << 1 << (63 - bit % 8);
+}
+
+struct reader {
+    size_t bit;
+    int64_t distance;
+    uint64_t value, width, trailing;
+    uint64_t
+        short_mask; /* of the window's bits, or 0 if they do not fit one word with the three before them */
+};
+#define SHORT_WIDTH_MAX 54u
+
+HOT_INLINE void read_any(struct reader *r, const uint8_t *data)
+{
+    uint64_t word = word_at(data, r->bit++);
+    if (word & 1) {
+        uint32_t ones = (uint32_t)__builtin_ctzll(~word | 1u << WIDTHS), size = widths[ones - 1];
+        r->bit += ones - (ones == WIDTHS);
+        r->distance += (int64_t)(whole_word_at(data, r->bit) << (64 - size)) >> (64 - size);
+        r->bit += size;
+        word = word_at(data, r->bit) << 1;
+    }
+    r->bit += 1 + (word >> 1 & 1);
+    if (!(word & 2)) return;
+    if (word & 4) {
+        r->width = (word >> 8 & 63) + 1;
+        r->trailing = 64 - r->width - (word >> 3 & 31);
+        r->short_mask = r->width <= SHORT_WIDTH_MAX ? low_bits(UINT64_MAX, (uint32_t)r->width) : 0;
+        r->bit += 11;
+    }
+    r->value ^= low_bits(whole_word_at(data, r->bit), (uint32_t)r->width) << r->trailing;
+    r->bit += r->width;
+}
+
+/* Most samples keep their distance and their window, and lie in one word. Whether such a value repeats is as good as random, so a
+ * mask decides that instead of a branch. */
+static uint32_t decode_compressed(const struct chunk *c, const uint8_t *data, int64_t until,
+                                  struct sample *out)
+{
+    const struct sample *first = out, *end = out + c->coder.count;
+    struct reader r = {.value = bits_of(c->first.value)};
+    int64_t time = c->first.time;
+    for (*out++ = c->first; out < end && time <= until; out++) {
+        uint64_t word = word_at(data, r.bit), differs = 0 - (word >> 1 & 1);
+        if (likely((0x15u >> (word & 7) & 1) && r.short_mask != 0)) { /* 000, 010 or 100 */
+            r.value ^= (word >> 3 & r.short_mask & differs) << r.trailing;
+            r.bit += 2 + ((r.width + 1) & differs);
+        } else {
+            read_any(&r, data);
+        }
+        out->time = time += r.distance;
+        memcpy(&out->value, &r.value, sizeof r.value);
+    }
+    return (uint32_t)(out - first);
+}
+
+uint32_t chunk_decode(const struct chunk *c, int64_t until,
+                      struct sample out[static CHUNK_SAMPLES_MAX])
+{
+    uint8_t data[CHUNK_SAMPLES_MAX * SAMPLE_BYTES_MAX + CHUNK_SLACK_BYTES] UNINITIALIZED;
+    uint32_t bytes = coder_bytes(&c->coder);
+    assert(c->coder.count > 0 && c->coder.count <= CHUNK_SAMPLES_MAX &&
+           bytes + CHUNK_SLACK_BYTES <= sizeof data);
+    if (c->coder.raw) {
+        memcpy(out, c->data, c->coder.count * sizeof *out);
+        return c->coder.count;
+    }
+    /* A full chunk has no slack, and the reader takes whole words. */
+    memset((uint8_t *)memcpy(data, c->data, bytes) + bytes, 0, CHUNK_SLACK_BYTES);
+    return decode_compressed(c, data, until, out);
 }

@@ -53,7 +53,8 @@ struct decoder {
 struct decoder decoder_new(struct sample first, bool raw, struct bytes data);
 /* False: the bytes end too early, or the times do not rise. */
 MUST_CHECK bool decoder_take(struct decoder *d, struct sample *out, uint32_t count);
-/* Returns the number of samples. */
-uint32_t chunk_decode(const struct chunk *c, struct sample out[static CHUNK_SAMPLES_MAX]);
+/* Returns the number of samples. It may stop after the first one that is later than `until`. */
+uint32_t chunk_decode(const struct chunk *c, int64_t until,
+                      struct sample out[static CHUNK_SAMPLES_MAX]);
 
 #endif

@@ -3,11 +3,15 @@
 
 #include "engines/engines.h"
 #include "engines/timeseries/labels.h"
+#include "shard/exec/engines.h"
+#include "shard/exec/links.h"
+#include "shard/exec/shard.h"
 
 static struct engine_state *open_state(struct engine_host *host)
 {
     struct engine_state *e = mem_alloc(MEM_ENGINE, sizeof *e);
     *e = (struct engine_state){.host = host};
+    links_shard_count = engine_shard(host)->count;
     return e;
 }
 

@@ -24,7 +24,7 @@ int64_t rule_newest(const struct series *s, const struct rule_state *r)
 /* Computes the newest bucket from the samples that the series has in it. A bucket that was closed never opens again. */
 static void recompute_newest(const struct series *s, struct rule_state *r)
 {
-    struct cursor c;
+    struct cursor c UNINITIALIZED;
     r->open = rule_newest(s, r);
     r->is_open = true;
     cursor_open(&c, s, NULL);
@@ -111,7 +111,7 @@ bool rule_result(const struct rule_state *r, const struct sample *next, struct s
 bool rule_recompute(const struct series *s, const struct rule_state *r, int64_t start,
                     struct sample *out)
 {
-    struct cursor c;
+    struct cursor c UNINITIALIZED;
     struct summary summary;
     cursor_open(&c, s, NULL);
     summarize(&c, r, start, &summary);

@@ -9,6 +9,7 @@ void cursor_open(struct cursor *c, const struct series *s, const struct sample *
     c->series = s;
     c->extra = extra != NULL && (last == NULL || extra->time > last->time) ? extra : NULL;
     c->floor = series_floor(s);
+    c->until = INT64_MAX;
     c->chunk = UINT32_MAX;
     c->count = c->at = 0;
 }
@@ -24,7 +25,7 @@ static void load(struct cursor *c, uint32_t chunk)
     c->chunk = chunk;
     c->count = 1;
     if (chunk < c->series->chunks_count)
-        c->count = chunk_decode(c->series->chunks[chunk], c->samples);
+        c->count = chunk_decode(c->series->chunks[chunk], c->until, c->samples);
     else
         c->samples[0] = *c->extra;
 }
@@ -32,6 +33,10 @@ static void load(struct cursor *c, uint32_t chunk)
 const struct sample *cursor_from(struct cursor *c, int64_t time)
 {
     if (time < c->floor) time = c->floor;
+    /* The next bucket of a range begins where the last one has ended. */
+    if (c->at > 0 && c->at < c->count && c->samples[c->at - 1].time < time &&
+        time <= c->samples[c->at].time)
+        return &c->samples[c->at];
     bool is_loaded =
         c->count > 0 && c->samples[0].time <= time && time <= c->samples[c->count - 1].time;
     uint32_t chunk = is_loaded ? c->chunk : series_chunk_at(c->series, time);
@@ -108,7 +113,7 @@ void cursor_draw_edge(struct cursor *c, struct summary *s, int64_t time)
 bool series_find(const struct series *s, int64_t time, double *value_out)
 {
     const struct sample *found = series_last(s);
-    struct cursor c;
+    struct cursor c UNINITIALIZED;
     if (found != NULL && time < found->time) {
         cursor_open(&c, s, NULL);
         found = cursor_from(&c, time);
@@ -121,7 +126,7 @@ bool series_find(const struct series *s, int64_t time, double *value_out)
 /* Only the chunks at both ends are decoded. */
 uint64_t series_count(const struct series *s, int64_t from, int64_t to)
 {
-    struct cursor c;
+    struct cursor c UNINITIALIZED;
     cursor_open(&c, s, NULL);
     const struct sample *first = cursor_from(&c, from);
     if (first == NULL || first->time > to) return 0;

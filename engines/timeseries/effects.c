@@ -40,21 +40,26 @@ static void free_postings(struct series *s)
     series_release(s, s->postings, (s->labels_count + 1) * sizeof *s->postings);
 }
 
-static enum rc configure(struct series *s, struct bytes in)
+static enum rc set_labels(struct series *s, struct bytes labels, uint32_t count)
 {
-    struct series_settings settings;
-    if (!payload_take(&in, &settings, sizeof settings) || !are_sound(&settings)) return RC_CORRUPT;
-    uint32_t count = labels_count(in);
-    if (count > SERIES_LABELS_MAX) return RC_CORRUPT;
     struct posting *postings = series_try_resize(s, NULL, 0, (count + 1) * sizeof *postings);
-    if (postings == NULL || remove_hidden(s) != RC_OK ||
-        series_set_text(s, &s->labels, in) != RC_OK) {
+    if (postings == NULL || series_set_text(s, &s->labels, labels) != RC_OK) {
         series_release(s, postings, (count + 1) * sizeof *postings);
         return RC_NOMEM;
     }
     free_postings(s);
     s->postings = postings;
     s->labels_count = count;
+    return RC_OK;
+}
+
+static enum rc configure(struct series *s, struct bytes in)
+{
+    struct series_settings settings;
+    if (!payload_take(&in, &settings, sizeof settings) || !are_sound(&settings)) return RC_CORRUPT;
+    uint32_t count = labels_count(in);
+    if (count > SERIES_LABELS_MAX) return RC_CORRUPT;
+    if (remove_hidden(s) != RC_OK || set_labels(s, in, count) != RC_OK) return RC_NOMEM;
     s->settings = settings;
     s->made = true;
     series_trim(s);
@@ -91,12 +96,8 @@ static enum rc remove_range(struct series *s, struct bytes in)
 static enum rc put_chunk(struct series *s, struct bytes in)
 {
     struct sample samples[CHUNK_SAMPLES_MAX];
-    struct chunk_head head;
-    if (!payload_take(&in, &head, sizeof head) || head.count == 0 || head.count > CHUNK_SAMPLES_MAX)
-        return RC_CORRUPT;
-    struct decoder d = decoder_new(head.first, head.raw, in);
-    return decoder_take(&d, samples, head.count) ? series_put_run(s, samples, head.count)
-                                                 : RC_CORRUPT;
+    uint32_t count = chunk_take(in, samples);
+    return count > 0 ? series_put_run(s, samples, count) : RC_CORRUPT;
 }
 
 /* ---- rules */
@@ -237,11 +238,36 @@ static enum rc apply(struct engine_value *v, struct bytes effect)
 static void committed(struct engine_value *v, const struct exec *x, const struct db_key *key)
 {
     struct series *s = series_of(v);
-    if (likely(!s->changed_names && bytes_equal(s->key, key->name)) || !s->made || exec_in_txn(x))
-        return;
+    if (likely(!s->changed_names && bytes_equal(s->key, key->name)) || !s->made) return;
+    rules_note_links(s, x, key);
+    if (exec_in_txn(x)) return;
     s->changed_names = false;
     labels_publish(s, x, key->name);
-    rules_note_links(s, x, key);
+}
+
+/* No filter matches a series without labels, so that needs no stand-in. */
+static struct engine_value *stand_in_for(const struct engine_value *v)
+{
+    const struct series *s = series_of(v);
+    if (s->index == NULL || s->labels_count == 0) return NULL;
+    struct series *stand_in = series_of(create());
+    if (set_labels(stand_in, s->labels, s->labels_count) != RC_OK) mem_die(s->labels.len);
+    stand_in->is_stand_in = true;
+    stand_in->has_source = s->has_source;
+    stand_in->offloaded_last = s->chunks_count > 0 ? *series_last(s) : (struct sample){.time = -1};
+    return &stand_in->value;
+}
+
+static void hand_over(struct engine_value *from, struct engine_value *to)
+{
+    labels_hand_over(series_of(from), series_of(to));
+}
+
+static bool link_at(const struct engine_value *v, uint32_t i, struct bytes *name_out)
+{
+    const struct series *s = series_of(v);
+    *name_out = i < s->rules_count ? s->rules[i].destination : s->source;
+    return i < s->rules_count + s->has_source;
 }
 
 static bool as_commands(struct bytes effect, struct engine_commands *to)
@@ -269,7 +295,7 @@ static bool check(const struct engine_value *v)
     int64_t last = -1;
     for (uint32_t i = 0; i < s->chunks_count; i++) {
         const struct chunk *c = s->chunks[i];
-        uint32_t count = chunk_decode(c, samples);
+        uint32_t count = chunk_decode(c, INT64_MAX, samples);
         if (count == 0 || c->first.time <= last || samples[0].time != c->first.time ||
             samples[count - 1].time != c->coder.last.time)
             return false;
@@ -283,17 +309,22 @@ const struct engine_type series_type = {
     .name = "TSDB-TYPE",
     .dump_name = "moon-tsdb",
     .id = 21,
+    .may_be_offloaded = true,
     .create = create,
     .free_slice = free_slice,
     .apply = apply,
     .save = series_save,
     .freeze = series_freeze,
     .committed = committed,
+    .stand_in = stand_in_for,
+    .hand_over = hand_over,
+    .link = link_at,
     .may_rename = rules_may_rename,
     .renamed = rules_follow_rename,
     .forms = &series_form,
     .forms_count = 1,
     .as_commands = as_commands,
+    .as_json = series_as_json,
     .len = count_elements,
     .bytes = count_bytes,
     .saved_bytes = count_bytes,

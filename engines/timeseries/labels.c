@@ -2,6 +2,7 @@
 
 #include <stdlib.h>
 
+#include "shard/base/assert.h"
 #include "shard/base/xxh3.h"
 
 /* The table never grows, so no write has to rehash it. Its pages are touched only when they are used. */
@@ -71,6 +72,21 @@ void labels_withdraw(struct series *s)
     }
     s->index = NULL;
     set_key(s, NO_BYTES);
+}
+
+void labels_hand_over(struct series *from, struct series *to)
+{
+    assert(to->index == NULL && to->labels_count == from->labels_count);
+    if (from->index == NULL) return;
+    for (uint32_t i = 0; i <= from->labels_count; i++) {
+        to->postings[i] = (struct posting){.series = to, .hash = from->postings[i].hash};
+        link_before(&to->postings[i], &from->postings[i]);
+        unlink_posting(&from->postings[i]);
+    }
+    to->index = from->index;
+    to->key = from->key;
+    from->index = NULL;
+    from->key = NO_BYTES;
 }
 
 void labels_close(struct engine_state *e)

@@ -2,7 +2,9 @@
  *
  * The index is a table of lists. A series has a posting in the list of each of its labels, chosen by the hash of name and value, and
  * one in the list of all series. The index knows no database and is not told of deletions: a query looks up the key of each
- * candidate, and counts it only if that key holds this very series. So FLUSHDB, SWAPDB, MOVE and expiry cannot make it stale. */
+ * candidate, and counts it only if that key holds this very series. So FLUSHDB, SWAPDB, MOVE and expiry cannot make it stale.
+ *
+ * While a series is offloaded, a stand-in with its labels and its last sample has its places in the lists. */
 #ifndef MOON_TIMESERIES_LABELS_H
 #define MOON_TIMESERIES_LABELS_H
 
@@ -24,6 +26,8 @@ extern const struct engine timeseries_engine;
 /* Enters the series under its key, or brings that up to date. */
 void labels_publish(struct series *s, const struct exec *x, struct bytes key);
 void labels_withdraw(struct series *s);
+/* `to` takes the places of `from`, which has the same labels. A scan meets one of the two, once. */
+void labels_hand_over(struct series *from, struct series *to);
 void labels_close(struct engine_state *e);
 /* False: there is no label of that name. */
 bool labels_find(struct bytes labels, struct bytes name, struct bytes *value_out);

@@ -7,6 +7,8 @@
 #include "engines/timeseries/rules.h"
 #include "shard/base/clock.h"
 #include "shard/base/scope.h"
+#include "shard/exec/engines.h"
+#include "shard/types/cold.h"
 
 struct latest {
     struct bytes key; /* first, for bytes_order() */
@@ -24,10 +26,12 @@ struct job {
     struct latest *latest; /* sorted */
     size_t latest_count;
     struct rows out;
+    struct buf awaited; /* with `waits`: the key of a series that is being read from disk */
+    bool waits;
     const char *error;
 };
 
-static struct series *find(const struct job *j, struct bytes key)
+static const struct record *peek(const struct job *j, struct bytes key)
 {
     struct db_key address = db_key(j->head.db, key);
     if (j->answer->hidden_slots != NULL && j->answer->hidden_slots[address.slot]) return NULL;
@@ -35,7 +39,21 @@ static struct series *find(const struct job *j, struct bytes key)
     if (r == NULL || record_type(r) != series_type.id ||
         record_expired(r, engine_now_ms(j->state->host)))
         return NULL;
-    return series_of(engine_value_of(r));
+    return r;
+}
+
+/* The shard waits if the series is offloaded. */
+static struct series *find(const struct job *j, struct bytes key)
+{
+    struct db_key address = db_key(j->head.db, key);
+    return peek(j, key) != NULL ? series_of(engine_value_of(engine_find(j->state->host, &address)))
+                                : NULL;
+}
+
+static bool is_current(const struct job *j, const struct series *s)
+{
+    const struct record *r = peek(j, s->key);
+    return r != NULL && (record_is_cold(r) ? cold_stand_in(r) : engine_value_of(r)) == &s->value;
 }
 
 static bool make_room(struct job *j, size_t bytes)
@@ -115,14 +133,30 @@ static void add_series(struct job *j, const struct series *s)
     size_t begun = op_begin(out, QUERY_SERIES);
     payload_add_text(out, s->key);
     payload_add_text(out, needs_labels ? s->labels : NO_BYTES);
-    if (q->kind == QUERY_GET && s->chunks_count > 0 && latest.time < 0 &&
+    const struct sample *last = s->is_stand_in ? &s->offloaded_last : series_last(s);
+    if (q->kind == QUERY_GET && last != NULL && last->time >= 0 && latest.time < 0 &&
         make_room(j, sizeof latest))
-        buf_add(out, series_last(s), sizeof latest); /* without decoding its chunk */
-    else if (q->kind < QUERY_KEYS && j->error == NULL)
+        buf_add(out, last, sizeof latest); /* without decoding its chunk */
+    else if (q->kind < QUERY_KEYS && j->error == NULL && !s->is_stand_in)
         j->error =
             range_run(&q->range, &q->aggregators, s, latest.time >= 0 ? &latest : NULL, &j->out);
     if (out->len - begun > UINT32_MAX) j->error = ERR_BUDGET;
     if (j->error == NULL) op_end(out, begun);
+}
+
+static bool needs_samples(const struct query *q, const struct series *s)
+{
+    return q->kind < QUERY_KEYS && (q->kind != QUERY_GET || (q->range.latest && s->has_source));
+}
+
+/* Other requests run while the series is read, and may change or delete it. */
+static void take_awaited(struct job *j)
+{
+    struct db_key address = db_key(j->head.db, buf_bytes(&j->awaited));
+    j->waits = peek(j, address.name) != NULL && !engine_prefetch(j->state->host, &address);
+    const struct series *s = j->waits ? NULL : find(j, address.name);
+    if (s != NULL && s->index != NULL && filter_matches(&j->query.filter, s->labels))
+        add_series(j, s);
 }
 
 static bool take_step(struct job *j)
@@ -130,9 +164,16 @@ static bool take_step(struct job *j)
     struct series *s;
     if (j->head.round == ROUND_SOURCES) return offer_latest(j);
     if (!label_scan_step(&j->scan, &s)) return false;
-    if (s != NULL && scope_holds(j->query.scope, s->key) &&
-        filter_matches(&j->query.filter, s->labels) && find(j, s->key) == s)
+    if (s == NULL || !scope_holds(j->query.scope, s->key) ||
+        !filter_matches(&j->query.filter, s->labels) || !is_current(j, s))
+        return true;
+    if (s->is_stand_in && needs_samples(&j->query, s)) {
+        j->awaited.len = 0;
+        buf_add_bytes(&j->awaited, s->key);
+        take_awaited(j);
+    } else {
         add_series(j, s);
+    }
     return true;
 }
 
@@ -140,6 +181,7 @@ static struct job *begin(struct engine_state *e, const struct engine_answer *a)
 {
     struct job *j = mem_zalloc(MEM_EXEC, sizeof *j);
     j->state = e;
+    j->awaited.tag = MEM_EXEC;
     j->unread = a->question;
     arena_init(&j->arena);
     j->error = query_of_question(&j->query, a->question, &j->arena);
@@ -162,6 +204,7 @@ static void finish(struct job *j, struct buf *out)
         buf_add_bytes(out, buf_bytes(&j->out.cells));
     label_scan_end(&j->scan);
     rows_free(&j->out);
+    buf_free(&j->awaited);
     arena_free(&j->arena);
     mem_free(MEM_EXEC, j, sizeof *j);
 }
@@ -173,8 +216,10 @@ bool ts_answer(struct engine_state *e, struct engine_answer *a, uint32_t budget_
     struct job *j = a->job;
     j->answer = a;
     if (a->cancelled) j->error = ERR_TSDB "the query was given up";
-    while (j->error == NULL && take_step(j))
-        if (clock_ticks_to_ns(clock_ticks() - began) > budget_us * UINT64_C(1000)) return true;
+    if (j->error == NULL && j->waits) take_awaited(j);
+    while (j->error == NULL && (j->waits || take_step(j)))
+        if (j->waits || clock_ticks_to_ns(clock_ticks() - began) > budget_us * UINT64_C(1000))
+            return true;
     finish(j, a->out);
     return false;
 }

@@ -62,9 +62,28 @@ static const struct sample *seek_passing(struct run *run, int64_t time)
                                                  : cursor_from(&run->cursor, time));
 }
 
+/* Without filters and in rising order, the samples of a chunk are copied together. */
+static const char *add_all_samples(struct run *run)
+{
+    struct cursor *c = &run->cursor;
+    uint64_t left = run->range->limit;
+    for (const struct sample *s = cursor_from(c, run->from);
+         s != NULL && s->time <= run->to && left > 0; s = cursor_next(c)) {
+        uint32_t count = c->count - c->at < left ? c->count - c->at : (uint32_t)left;
+        while (s[count - 1].time > run->to)
+            count--;
+        if (!rows_make_room(run->out, count * sizeof *s)) return ERR_BUDGET;
+        buf_add(&run->out->cells, s, count * sizeof *s);
+        c->at += count - 1;
+        left -= count;
+    }
+    return NULL;
+}
+
 static const char *add_samples(struct run *run)
 {
     const struct range *r = run->range;
+    if (!r->reverse && !r->by_value && r->times_count == 0) return add_all_samples(run);
     const struct sample *s = seek_passing(run, r->reverse ? run->to : run->from);
     for (uint64_t left = r->limit; s != NULL && left > 0; left--) {
         if (!rows_make_room(run->out, sizeof *s)) return ERR_BUDGET;
@@ -197,7 +216,7 @@ static const char *add_buckets(struct run *run)
 const char *range_run(const struct range *r, const struct aggregators *a, const struct series *s,
                       const struct sample *latest, struct rows *out)
 {
-    struct run run;
+    struct run run UNINITIALIZED;
     memset(&run, 0, offsetof(struct run, cursor));
     run.range = r;
     run.aggregators = a;
@@ -210,12 +229,14 @@ const char *range_run(const struct range *r, const struct aggregators *a, const 
     }
     if (run.from > run.to) return NULL;
     cursor_open(&run.cursor, s, latest);
-    if (a->count == 0) return add_samples(&run);
     for (const struct aggregator *each = a->list; each < a->list + a->count; each++) {
         run.work |= aggregator_work(each->kind);
         run.keeps_values |= each->kind == AGG_PERCENTILE;
         run.counts_nan |= each->kind == AGG_COUNT_NAN || each->kind == AGG_COUNT_ALL;
     }
+    /* Only these look for numbers behind the range. */
+    if (!(run.work & WORK_AREA) && !run.counts_nan && !r->with_empty) run.cursor.until = run.to;
+    if (a->count == 0) return add_samples(&run);
     run.values = (struct rows){.cells.tag = MEM_EXEC, .memory.tenant = out->memory.tenant};
     const char *error = add_buckets(&run);
     rows_free(&run.values);
@@ -224,17 +245,35 @@ const char *range_run(const struct range *r, const struct aggregators *a, const 
 
 /* ---- replies. As in Redis, a value is a simple string in RESP2. */
 
-static char *put_text(char *at, const char *text)
+HOT_INLINE char *put_text(char *at, const char *text)
 {
-    while (*text != 0)
-        *at++ = *text++;
+    return mempcpy(at, text, strlen(text));
+}
+
+/* Most readings have few decimals. A decimal of up to 15 digits that gives the double is its shortest text, which spares the search
+ * for that. Returns NULL for any other value. */
+static char *put_short_decimal(char *at, double value)
+{
+    double size = fabs(value);
+    if (!(size >= 1e-3 && size < 1e9)) return NULL;
+    int64_t millionths = (int64_t)(size * 1e6 + 0.5);
+    if ((double)millionths / 1e6 != size) return NULL;
+    if (value < 0) *at++ = '-';
+    at += num_format_u64(at, (uint64_t)millionths / 1000000);
+    uint32_t rest = (uint32_t)((uint64_t)millionths % 1000000);
+    if (rest > 0) *at++ = '.';
+    for (; rest > 0; rest = rest % 100000 * 10)
+        *at++ = (char)('0' + rest / 100000);
     return at;
 }
 
 static char *put_value(char *at, double value, uint8_t proto)
 {
     *at++ = proto == 2 ? '+' : ',';
-    if (unlikely(isnan(value)))
+    char *end = put_short_decimal(at, value);
+    if (end != NULL)
+        at = end;
+    else if (unlikely(isnan(value)))
         at = put_text(at, proto == 2 ? "NaN" : "nan");
     else
         at += num_format_double(at, value);
@@ -249,18 +288,26 @@ void reply_sample_value(struct reply *reply, double value)
 
 void reply_rows(struct reply *reply, struct bytes cells, uint32_t width)
 {
-    char text[(2 + RANGE_AGGREGATORS_MAX) * (NUM_DOUBLE_TEXT_MAX + 4)] = "*";
-    char *head_end = put_text(text + 1 + num_format_u64(text + 1, 1 + width), "\r\n:");
+    enum { BATCH_BYTES = 4096, HEAD_BYTES = 8 };
+    char text[BATCH_BYTES + (2 + RANGE_AGGREGATORS_MAX) * (NUM_DOUBLE_TEXT_MAX + 4)] UNINITIALIZED;
+    char *at = text;
+    char head[HEAD_BYTES + NUM_I64_TEXT_MAX] = "*";
+    size_t head_len =
+        (size_t)(put_text(head + 1 + num_format_u64(head + 1, 1 + width), "\r\n:") - head);
     reply_array(reply, (int64_t)(cells.len / row_bytes(width)));
     for (size_t row = 0; row + row_bytes(width) <= cells.len; row += row_bytes(width)) {
         int64_t time;
         double value;
         memcpy(&time, cells.data + row, sizeof time);
-        char *at = put_text(head_end + num_format_i64(head_end, time), "\r\n");
+        at = (char *)memcpy(at, head, HEAD_BYTES) + head_len;
+        at = put_text(at + num_format_i64(at, time), "\r\n");
         for (size_t i = 1; i <= width; i++) {
             memcpy(&value, cells.data + row + 8 * i, sizeof value);
             at = put_value(at, value, reply->proto);
         }
+        if (at < text + BATCH_BYTES) continue;
         reply_raw(reply, bytes_view(text, (size_t)(at - text)));
+        at = text;
     }
+    if (at > text) reply_raw(reply, bytes_view(text, (size_t)(at - text)));
 }

@@ -78,14 +78,14 @@ const struct rule *rule_between(const struct series *source, struct bytes source
     return series_rule(source, scope_strip(destination_key));
 }
 
-static const char *refusal_to_reach(struct exec *x, struct bytes key, struct bytes other)
+const char *refusal_to_reach(struct exec *x, struct bytes key, struct bytes other)
 {
     switch (links_reach(x, key, other)) {
     case LINK_REACHED:
         return NULL;
     case LINK_IN_TXN:
         return ERR_TSDB
-            "a TXN cannot follow the compaction rules of this series: use MULTI or a script";
+            "inside TXN this script needs the other keys of the compaction rules in KEYS";
     case LINK_CROSSES_SLOTS:
         return ERR_TSDB "a compaction rule of this series joins two slots, which a cluster cannot "
                         "do: remove it with TS.DELETERULE, "
@@ -203,7 +203,7 @@ static void rewrite(struct compaction *c, int64_t time)
 static void rewrite_around(struct compaction *c, int64_t from, int64_t to)
 {
     struct buckets b = c->rule->buckets;
-    struct cursor cursor;
+    struct cursor cursor UNINITIALIZED;
     struct sample near;
     rewrite(c, from);
     if (bucket_of(b, to) != bucket_of(b, from)) rewrite(c, to);
@@ -379,6 +379,16 @@ static const char *refusal_of_rule(struct exec *x, const struct series *source,
     return NULL;
 }
 
+const char *rules_link(struct exec *x, struct bytes from, struct bytes to,
+                       const struct rule_state *rule)
+{
+    const char *error = series_change(x, from, SERIES_NEW_RULE, PAYLOAD(*rule), scope_strip(to),
+                                      "ts.createrule:src");
+    if (error != NULL) return error;
+    return series_change(x, to, SERIES_SET_SOURCE, NO_BYTES, scope_strip(from),
+                         "ts.createrule:dest");
+}
+
 void ts_createrule(struct exec *x)
 {
     struct rule_state rule = {.is_open = false};
@@ -394,12 +404,7 @@ void ts_createrule(struct exec *x)
         return;
     if (error == NULL) error = refusal_of_rule(x, source, destination);
     exec_log_group_begin(x);
-    if (error == NULL)
-        error = series_change(x, from, SERIES_NEW_RULE, PAYLOAD(rule), scope_strip(to),
-                              "ts.createrule:src");
-    if (error == NULL)
-        error = series_change(x, to, SERIES_SET_SOURCE, NO_BYTES, scope_strip(from),
-                              "ts.createrule:dest");
+    if (error == NULL) error = rules_link(x, from, to, &rule);
     exec_log_group_end(x);
     ts_reply_done(x, error);
 }

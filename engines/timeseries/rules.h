@@ -28,6 +28,12 @@ const char *rules_put(struct exec *x, struct bytes key, const struct series *s,
 const char *rules_remove(struct exec *x, struct bytes key, const struct series *s, int64_t from,
                          int64_t to);
 
+/* Makes a rule between two series that may have one. The caller has opened a group of the log. */
+const char *rules_link(struct exec *x, struct bytes from, struct bytes to,
+                       const struct rule_state *rule);
+/* Why the command, which names `key`, cannot use `other`. */
+const char *refusal_to_reach(struct exec *x, struct bytes key, struct bytes other);
+
 /* The key that a series names, in the workspace of its own key. */
 struct bytes linked_key(struct arena *arena, struct bytes own_key, struct bytes name);
 /* The rule by which `source` writes to `destination`, or NULL. Either series may be NULL. */

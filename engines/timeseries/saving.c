@@ -22,6 +22,14 @@ static void add_chunk(const struct chunk *c, struct buf *out)
     op_add(out, SERIES_CHUNK, PAYLOAD(head), bytes_view(c->data, coder_bytes(&c->coder)));
 }
 
+uint32_t chunk_take(struct bytes in, struct sample out[static CHUNK_SAMPLES_MAX])
+{
+    struct chunk_head head;
+    if (!payload_take(&in, &head, sizeof head) || head.count > CHUNK_SAMPLES_MAX) return 0;
+    struct decoder d = decoder_new(head.first, head.raw, in);
+    return decoder_take(&d, out, head.count) ? head.count : 0;
+}
+
 static void add_unsaved(struct series *s, struct chunk *c, struct buf *out)
 {
     if (s->head_unsaved) add_head(s, out);

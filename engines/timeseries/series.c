@@ -173,8 +173,8 @@ static enum rc write_last(struct series *s, struct coder from, struct sample sam
 static enum rc put_inside(struct series *s, struct sample sample)
 {
     struct sample all[CHUNK_SAMPLES_MAX + 1];
-    uint32_t chunk = series_chunk_at(s, sample.time), count = chunk_decode(s->chunks[chunk], all),
-             at = 0;
+    uint32_t chunk = series_chunk_at(s, sample.time),
+             count = chunk_decode(s->chunks[chunk], INT64_MAX, all), at = 0;
     while (all[at].time < sample.time)
         at++;
     if (all[at].time != sample.time) memmove(all + at + 1, all + at, (count++ - at) * sizeof *all);
@@ -206,7 +206,7 @@ enum rc series_put_run(struct series *s, const struct sample *samples, uint32_t 
 /* Appends the samples of a chunk that lie outside the range. */
 static uint32_t keep_outside(const struct chunk *c, int64_t from, int64_t to, struct sample *out)
 {
-    uint32_t count = chunk_decode(c, out), kept = 0;
+    uint32_t count = chunk_decode(c, INT64_MAX, out), kept = 0;
     for (uint32_t i = 0; i < count; i++)
         if (out[i].time < from || out[i].time > to) out[kept++] = out[i];
     return kept;

@@ -52,13 +52,17 @@ struct series {
     bool frozen, head_unsaved;
     bool changed_names; /* Labels or links changed since the last commit. */
     bool has_source, can_undo;
+    bool is_stand_in; /* It keeps the labels of an offloaded series in the index (labels.h). */
     uint32_t epoch;
     struct chunk **chunks; /* in order; none is empty */
     uint32_t chunks_count, chunks_room;
     int64_t
         lost_before; /* The retention has taken samples up to here, although it may be longer now. */
-    uint64_t samples;    /* the hidden ones too */
-    struct coder undo;   /* with can_undo: the last chunk before its last sample */
+    uint64_t samples; /* the hidden ones too */
+    union {
+        struct coder undo;            /* with can_undo: the last chunk before its last sample */
+        struct sample offloaded_last; /* of a stand-in; its time is -1 if there is none */
+    };
     struct bytes labels; /* names and values in turn, each a text of ops.h */
     uint32_t labels_count, rules_count;
     struct rule *rules;
@@ -122,6 +126,8 @@ struct cursor {
     const struct sample
         *extra; /* NULL, or a sample behind all others: the open bucket, for LATEST */
     int64_t floor;
+    int64_t
+        until; /* A caller that never goes beyond the first sample after some time may set that here. */
     uint32_t chunk; /* whose samples are decoded */
     uint32_t count, at;
     struct sample samples[CHUNK_SAMPLES_MAX];
@@ -176,6 +182,8 @@ struct __attribute__((packed)) chunk_head {
     uint32_t count;
     uint8_t raw;
 };
+/* Decodes the payload of SERIES_CHUNK. Returns the number of its samples, or 0 if it is damaged. */
+uint32_t chunk_take(struct bytes in, struct sample out[static CHUNK_SAMPLES_MAX]);
 void series__save_early(struct series *s, struct chunk *c);
 /* Call it before a chunk changes or goes, or with NULL before anything else does. */
 static inline void series_will_change(struct series *s, struct chunk *c)
@@ -186,6 +194,7 @@ bool series_save(struct engine_value *v, struct engine_cursor *cursor, struct bu
 void series_freeze(struct engine_value *v, bool on);
 uint64_t series_digest(const struct engine_value *v);
 op_wording series_word;
+bool series_as_json(struct bytes effect, struct buf *out); /* changes.c */
 
 /* ---- compaction.c: the open buckets of rules */
 

@@ -2,6 +2,7 @@
 #include <math.h>
 
 #include "engines/timeseries/commands.h"
+#include "engines/timeseries/defaults.h"
 #include "engines/timeseries/range.h"
 #include "engines/timeseries/rules.h"
 
@@ -26,8 +27,6 @@ struct options {
     uint16_t on_duplicate;    /* 0: the policy of the series */
     const struct bytes *time; /* of TIMESTAMP */
 };
-
-static const struct options usual = {.settings = {.chunk_size = 4096, .policy = KEEP_BLOCK}};
 
 static const char *take_policy(struct bytes word, uint16_t *out)
 {
@@ -134,7 +133,7 @@ static const char *create(struct exec *x, const struct options *o, const char *e
 
 void ts_create(struct exec *x)
 {
-    struct options o = usual;
+    struct options o = {.settings = defaults_settings()};
     const char *error = take_options(x, 2, &o);
     if (error == NULL && exists(x, x->argv[1])) error = ERR_TSDB "key already exists";
     if (error == NULL && !exec_reserve(x, series_log_bytes(NULL, x->argv[1]) + o.labels.len))
@@ -215,14 +214,22 @@ static void add_and_reply(struct exec *x, struct bytes key, const struct series 
         reply_i64(x->reply, sample.time);
 }
 
+static const char *create_with_rules(struct exec *x, const struct options *o)
+{
+    const char *error = defaults_refusal(x, x->argv[1], o->labels);
+    if (error == NULL) error = create(x, o, NULL);
+    return error != NULL ? error : defaults_add_rules(x, x->argv[1], o->labels);
+}
+
 /* Makes the series if it is missing. Then, and with rules, several units are logged, which belong together. */
 static void add_to_first_key(struct exec *x, const struct series *s, const struct options *o,
                              struct sample sample, const char *event)
 {
     bool grouped = s == NULL || s->rules_count > 0;
-    if (!exec_reserve(x, series_log_bytes(s, x->argv[1]) + o->labels.len)) return;
+    size_t bytes = s == NULL ? o->labels.len + defaults_log_bytes(x->argv[1], o->labels.len) : 0;
+    if (!exec_reserve(x, series_log_bytes(s, x->argv[1]) + bytes)) return;
     if (grouped) exec_log_group_begin(x);
-    const char *error = s == NULL ? create(x, o, NULL) : NULL;
+    const char *error = s == NULL ? create_with_rules(x, o) : NULL;
     if (error != NULL)
         reply_error(x->reply, error);
     else
@@ -233,7 +240,7 @@ static void add_to_first_key(struct exec *x, const struct series *s, const struc
 
 void ts_add(struct exec *x)
 {
-    struct options o = usual;
+    struct options o = {.settings = defaults_settings()};
     struct sample sample;
     const struct series *s = series_peek(x, x->argv[1]);
     const char *error = parse_sample(x, &x->argv[2], &sample);
@@ -283,7 +290,7 @@ static const char *increased(const struct series *s, struct sample *sample)
 
 static void increase(struct exec *x, double sign, const char *event)
 {
-    struct options o = usual;
+    struct options o = {.settings = defaults_settings()};
     struct sample sample = {.time = x->now_ms};
     const struct series *s = series_peek(x, x->argv[1]);
     const char *error = s == NULL && exists(x, x->argv[1]) ? ERR_WRONGTYPE : take_options(x, 3, &o);
@@ -313,7 +320,7 @@ void ts_decrby(struct exec *x)
 
 void ts_del(struct exec *x)
 {
-    struct cursor c;
+    struct cursor c UNINITIALIZED;
     int64_t from, to;
     const char *error = range_parse_times(x->argv[2], x->argv[3], &from, &to);
     const struct series *s = error == NULL ? series_read(x, x->argv[1]) : NULL;

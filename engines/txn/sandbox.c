@@ -3,6 +3,7 @@
 #include "engines/search/version.h"
 #include "engines/txn/draft_priv.h"
 #include "shard/exec/cross.h"
+#include "shard/exec/links.h"
 #include "shard/exec/tap.h"
 
 /* A value of up to this size is copied whole when it is first named: a few µs, and reads of it repeat. */
@@ -22,7 +23,8 @@ struct command {
     const struct request *rq;
     struct reply *reply;
     struct txn_key **keys; /* those that are mounted */
-    uint32_t count;
+    uint32_t count, room;
+    struct cross *sandboxes;
 };
 
 /* ---- what a command would have told */
@@ -73,10 +75,18 @@ static void tell_notable(struct shard *s, const struct request *rq, uint64_t dur
 
 /* ---- sandboxes */
 
+static bool has_mounted(const struct exec *x, struct bytes name)
+{
+    const struct sandbox *b = container_of(x->shard, struct sandbox, shard);
+    struct db_key key = db_key(x->key.db, name);
+    return b->draft != NULL && draft_is_mounted(b->draft, &key);
+}
+
 static struct sandbox *sandbox_new(struct shard *origin)
 {
     struct sandbox *b = mem_zalloc(MEM_EXEC, sizeof *b);
     struct shard *s = &b->shard;
+    links_txn_has = has_mounted;
     b->tap.unit = keep_effect;
     b->shared.key_holds = 1; /* as on a replica, reads change nothing: they may see stored values */
     s->origin = origin;
@@ -210,6 +220,17 @@ static bool copy(const struct command *c, struct txn_key *k, const struct record
     return partial__prepare(k, stored, c->rq) || copy_whole(c, k, stored);
 }
 
+static void note_mounted(struct command *c, struct txn_key *k)
+{
+    if (c->count == c->room) {
+        c->room = 2 * c->room + 4;
+        struct txn_key **keys =
+            arena_alloc(&c->sandboxes->home->scratch, c->room * sizeof(struct txn_key *));
+        c->keys = c->count > 0 ? memcpy(keys, c->keys, c->count * sizeof(struct txn_key *)) : keys;
+    }
+    c->keys[c->count++] = k;
+}
+
 static bool mount(struct command *c, struct bytes name)
 {
     struct db_key key = db_key(c->rq->key.db, name);
@@ -222,10 +243,37 @@ static bool mount(struct command *c, struct bytes name)
     }
     k->mounted = exchange(k, k->kind == COPY_NONE ? &stored : &k->copy);
     if (k->mounted)
-        c->keys[c->count++] = k;
+        note_mounted(c, k);
     else
         shard_reply_refused(c->reply, RC_NOMEM);
     return k->mounted;
+}
+
+/* A key that the command cannot reach stays out, and links_reach() tells the command why. */
+static bool mount_beside(struct command *c, const struct txn_key *k, struct bytes name)
+{
+    uint16_t slot = slot_of_key(name);
+    if (links_need_one_slot != NULL && *links_need_one_slot && slot != k->key.slot) return true;
+    return !(c->sandboxes->mask >> slot_shard(slot, c->sandboxes->count) & 1) || mount(c, name);
+}
+
+/* Mounts the keys that the value of k names, or that a command would make together with k. */
+static bool mount_linked(struct command *c, const struct txn_key *k)
+{
+    struct arena *arena = &c->sandboxes->home->scratch;
+    const struct record *r = db_peek(k->overlay->engine->sandbox->shard.ks, &k->key);
+    const struct engine_value *v = r != NULL && record_is_engine(r) ? engine_value_of(r) : NULL;
+    struct bytes name, *names;
+    uint32_t count = r == NULL && links_companions != NULL
+                         ? links_companions(c->rq->spec, k->key.name, arena, &names)
+                         : 0;
+    bool ok = true;
+    for (uint32_t i = 0; ok && i < count; i++)
+        ok = mount_beside(c, k, names[i]);
+    for (uint32_t i = 0; ok && v != NULL && v->type->link != NULL && v->type->link(v, i, &name);
+         i++)
+        ok = mount_beside(c, k, scope_add(scope_of(k->key.name), name, arena));
+    return ok;
 }
 
 static void unmount(const struct command *c, struct txn_key *k)
@@ -250,17 +298,20 @@ bool draft_is_mounted(const struct draft *d, const struct db_key *key)
 /* ---- a command */
 
 /* False: it did not run. */
-static bool run_mounted(struct command c, struct cross *sandboxes)
+static bool run_mounted(struct command c)
 {
-    struct shard *home = sandboxes->home;
+    struct shard *home = c.sandboxes->home;
     struct arena_mark mark = arena_mark(&home->scratch);
     struct request rq = *c.rq;
     uint32_t *at = arena_alloc(&home->scratch, rq.argc * sizeof *at);
     uint32_t count = spec_key_positions(rq.spec, rq.argv, rq.argc, at);
     bool ok = true;
-    c.keys = arena_alloc(&home->scratch, rq.argc * sizeof(struct txn_key *));
     for (uint32_t i = 0; ok && i < count; i++)
         ok = mount(&c, rq.argv[at[i]]);
+    bool follows =
+        rq.spec->spread == SPREAD_SCRIPT || links_are_followed(rq.spec, rq.argv, rq.argc);
+    for (uint32_t i = 0, named = c.count; ok && follows && i < named; i++)
+        ok = mount_linked(&c, c.keys[i]);
     rq.key = db_key(rq.key.db, rq.argv[count > 0 ? at[0] : 0]);
     (void)slab_use(home->slab);
     if (ok) shard_run(home, &rq, c.reply);
@@ -286,7 +337,8 @@ bool draft_run(struct draft *d, uint64_t shards, const struct request *rq, struc
     if (several) sandboxes.home->run.cross = &sandboxes;
     bool ran = draft__fits(d, rq->wire_bytes, reply) &&
                shard_admit(first, rq->spec->flags & CMD_DENYOOM, 0, reply) &&
-               run_mounted((struct command){.draft = d, .rq = rq, .reply = reply}, &sandboxes);
+               run_mounted(
+                   (struct command){.draft = d, .rq = rq, .reply = reply, .sandboxes = &sandboxes});
     bool stayed = true;
     sandboxes.home->run.cross = NULL;
     EACH_SHARD (i, sandboxes.mask)

@@ -21,6 +21,7 @@
 #include "node/txn/rights.h"
 #include "node/workspace/workspace.h"
 #include "shard/exec/block.h"
+#include "shard/exec/links.h"
 
 #define NOT_OPEN                                                                                   \
     "ERR not in a cross-store transaction: send TXN BEGIN first, on this same connection"
@@ -414,6 +415,7 @@ static bool run_admitted(struct transaction *t, struct request *rq, enum cmd_txn
                              .shards = dispatch__shards_of(t->worker, rq)};
         /* A script runs on this thread, because txn_refuses_call() needs the connection. */
         step.here = rq->spec->spread == SPREAD_SCRIPT;
+        if (step.here) step.shards |= links_of_keys(rq->spec, rq->argv, rq->argc, &t->worker->args);
     } else if (rule != IN_TXN_MESSAGE) {
         if (!watch(t, rq)) return false;
         if (rule != IN_TXN_LISTING || t->draft.written == 0) return true;

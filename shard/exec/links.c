@@ -6,6 +6,9 @@
 
 atomic_bool links_cross_shards;
 const bool *links_need_one_slot;
+links_namer *links_companions;
+_Atomic uint32_t links_shard_count;
+bool (*_Atomic links_txn_has)(const struct exec *x, struct bytes key);
 static _Atomic uint64_t shards_by_slot[SLOT_COUNT];
 
 void links_note(const struct exec *x, uint16_t slot, struct bytes other)
@@ -16,11 +19,18 @@ void links_note(const struct exec *x, uint16_t slot, struct bytes other)
     atomic_store(&links_cross_shards, true);
 }
 
-uint64_t links__shards(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
+uint64_t links_of_keys(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
                        struct arena *arena)
 {
     uint64_t shards = 0;
-    if (spec->follows_links != NULL && !spec->follows_links(argv, argc)) return 0;
+    struct bytes *names;
+    uint32_t count =
+        links_companions != NULL && argc > 1 ? links_companions(spec, argv[1], arena, &names) : 0;
+    for (uint32_t i = 0; i < count; i++) {
+        uint32_t shard = slot_shard(slot_of_key(names[i]), links_shard_count);
+        if (shard != slot_shard(slot_of_key(argv[1]), links_shard_count))
+            shards |= UINT64_C(1) << shard;
+    }
     uint32_t *at = arena_alloc(arena, argc * sizeof *at);
     for (uint32_t n = spec_key_positions(spec, argv, argc, at); n-- > 0;)
         shards |=
@@ -36,9 +46,9 @@ bool exec_in_txn(const struct exec *x)
 enum link_reach links_reach(const struct exec *x, struct bytes key, struct bytes other)
 {
     uint16_t slot = slot_of_key(other);
-    if (exec_in_txn(x)) return LINK_IN_TXN;
     if (links_need_one_slot != NULL && *links_need_one_slot && slot != slot_of_key(key))
         return LINK_CROSSES_SLOTS;
     uint64_t held = x->cross != NULL ? x->cross->mask : UINT64_C(1) << x->shard->index;
-    return held >> slot_shard(slot, x->shards) & 1 ? LINK_REACHED : LINK_NOT_HELD;
+    if (!(held >> slot_shard(slot, x->shards) & 1)) return LINK_NOT_HELD;
+    return exec_in_txn(x) && !links_txn_has(x, other) ? LINK_IN_TXN : LINK_REACHED;
 }

@@ -17,9 +17,28 @@ extern atomic_bool links_cross_shards; /* False until some key has named a key o
  * counts as false. */
 extern const bool *links_need_one_slot;
 
+/* Set while new keys are made with companions, such as the destinations that a setting gives
+ * every new series. Returns the number of keys that the command may make beside its first, and
+ * their names. It changes only while all workers are paused. */
+typedef uint32_t links_namer(const struct cmd_spec *spec, struct bytes key, struct arena *arena,
+                             struct bytes **names_out);
+extern links_namer *links_companions;
+extern _Atomic uint32_t links_shard_count; /* Whoever sets links_companions sets this too. */
+/* Tells whether the TXN that runs the command has a copy of the key. engines/txn sets it. */
+extern bool (*_Atomic links_txn_has)(const struct exec *x, struct bytes key);
+
+/* True if this call may use keys that its keys name. */
+static inline bool links_are_followed(const struct cmd_spec *spec, const struct bytes *argv,
+                                      uint32_t argc)
+{
+    return (spec->flags & CMD_LINKED) &&
+           (spec->follows_links == NULL || spec->follows_links(argv, argc));
+}
+
 /* Records that a key in that slot names `other`. */
 void links_note(const struct exec *x, uint16_t slot, struct bytes other);
-uint64_t links__shards(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
+/* Returns the shards that the keys of a call, or their companions, link to. */
+uint64_t links_of_keys(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
                        struct arena *arena);
 /* Returns the shards that a call needs beyond those of its keys. */
 static inline uint64_t links_shards(const struct cmd_spec *spec, const struct bytes *argv,
@@ -28,12 +47,12 @@ static inline uint64_t links_shards(const struct cmd_spec *spec, const struct by
     if (likely(!(spec->flags & CMD_LINKED) ||
                !atomic_load_explicit(&links_cross_shards, memory_order_acquire)))
         return 0;
-    return links__shards(spec, argv, argc, arena);
+    return links_are_followed(spec, argv, argc) ? links_of_keys(spec, argv, argc, arena) : 0;
 }
 
 enum link_reach {
     LINK_REACHED,
-    LINK_IN_TXN, /* A TXN has copies of the named keys only. */
+    LINK_IN_TXN, /* The TXN has no copy of the key: a script has just made the link. */
     LINK_CROSSES_SLOTS,
     LINK_NOT_HELD, /* The request was routed before the link was made. */
 };

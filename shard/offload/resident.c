@@ -63,6 +63,8 @@ void tier__make_cold(struct tier *t, const struct db_key *key, struct record *r,
                      struct record *stub)
 {
     int64_t freed = (int64_t)value_bytes(r) - (int64_t)value_bytes(stub);
+    struct engine_value *stand_in = cold_stand_in(stub);
+    if (stand_in != NULL) stand_in->type->hand_over(engine_value_of(r), stand_in);
     set_hint(t, key, false);
     engines_resized(t->shard, key, cold_disk_bytes(stub) - freed);
     db_move_bytes(t->shard->ks, key, -freed);
@@ -83,6 +85,8 @@ void tier__make_resident(struct tier *t, const struct db_key *key, struct record
 {
     struct shard *s = t->shard;
     int64_t stored = (int64_t)value_stored_bytes(r);
+    struct engine_value *stand_in = cold_stand_in(r);
+    if (stand_in != NULL) stand_in->type->hand_over(stand_in, engine_value_of(value));
     swap_values(r, value);
     engines_resized(s, key, (int64_t)value_bytes(r) - stored);
     record_free(value);

@@ -20,10 +20,13 @@ static void release_list(const struct record_out *place)
     if (--list->stubs > 0) return;
     for (uint32_t i = 0; i < list->count; i++)
         extent_release(list->chunk[i]);
+    struct engine_value *stand_in = list->owner.stand_in;
+    while (stand_in != NULL && !stand_in->type->free_slice(stand_in, UINT32_MAX))
+        continue;
     mem_free(MEM_EXEC, list, list_bytes(list->count));
 }
 
-/* NULL: the value is one chunk. */
+/* NULL: the value is one chunk, and has no stand-in. */
 static struct chunk_list *list_of(const struct record *stub)
 {
     const struct cold_owner *owner = record_out(stub)->ptr;
@@ -41,12 +44,22 @@ static struct record *stub_at(const struct record *like, struct record_out place
     return r;
 }
 
+static struct engine_value *stand_in_for(const struct record *r)
+{
+    struct engine_value *v = record_is_engine(r) ? engine_value_of(r) : NULL;
+    struct engine_value *stand_in =
+        v != NULL && v->type->stand_in != NULL ? v->type->stand_in(v) : NULL;
+    if (stand_in != NULL) stand_in->type = v->type;
+    return stand_in;
+}
+
 struct record *stub_new(const struct record *like, const struct extent *chunks, uint32_t count)
 {
-    if (count == 1) return stub_at(like, extent_place(chunks[0]));
+    struct engine_value *stand_in = stand_in_for(like);
+    if (count == 1 && stand_in == NULL) return stub_at(like, extent_place(chunks[0]));
     struct chunk_list *list = mem_alloc(MEM_EXEC, list_bytes(count));
     uint64_t bytes = 0;
-    *list = (struct chunk_list){.owner.release = release_list, .stubs = 1, .count = count};
+    *list = (struct chunk_list){.owner = {release_list, stand_in}, .stubs = 1, .count = count};
     for (uint32_t i = 0; i < count; i++) {
         list->chunk[i] = chunks[i];
         bytes += chunks[i].bytes;

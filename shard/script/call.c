@@ -160,7 +160,8 @@ static bool place(struct script *s, struct request *rq, struct arena *arena)
         if (n > 0) wanted = UINT64_C(1) << slot_shard(rq->key.slot, count);
         for (uint32_t i = 1; i < n && count > 1; i++)
             wanted |= UINT64_C(1) << slot_shard(slot_of_key(rq->argv[at[i]]), count);
-        wanted |= links_shards(spec, rq->argv, rq->argc, arena);
+        /* A TXN has taken the shards that the script's keys link to, and cannot take more. */
+        if (s->shard->origin == NULL) wanted |= links_shards(spec, rq->argv, rq->argc, arena);
         if (spec->any_key != NULL && spec->any_key(rq->argv, rq->argc))
             wanted = UINT64_MAX >> (64 - count);
     }

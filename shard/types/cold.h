@@ -6,10 +6,19 @@
 #include "shard/types/record.h"
 #include "shard/types/value.h"
 
+struct engine_value;
+
 /* The head of whatever record_out.ptr of a cold record points to. */
 struct cold_owner {
     void (*release)(const struct record_out *place);
+    struct engine_value
+        *stand_in; /* What the type's `stand_in` returned (engine_value.h), or NULL. */
 };
+
+static inline struct engine_value *cold_stand_in(const struct record *r)
+{
+    return ((const struct cold_owner *)record_out(r)->ptr)->stand_in;
+}
 
 static inline void cold_release(const struct record *r)
 {

@@ -52,7 +52,11 @@ RECORD = json.dumps({"id": 1, "name": "user 140891", "email": "u1@example.com", 
                      "orders": [{"sku": f"sku-{5891 * i}", "qty": i, "price": 34.39 + i} for i in (1, 2, 3)]}, separators=(",", ":"))
 MODULE_ROWS = {"JSON.SET of a document": ["JSON.SET", "__key__", "$", RECORD], "JSON.GET of a document": ["JSON.GET", "__key__"],
                "JSON.SET of a path": ["JSON.SET", "__key__", "$.address.zip", '"12345"'], "JSON.GET of a path": ["JSON.GET", "__key__", "$.address.city"],
-               "BF.ADD": ["BF.ADD", "filter", "__key__"], "TS.ADD": ["TS.ADD", "ts:__rand__", "*", "21.5", "ON_DUPLICATE", "LAST"]}
+               "BF.ADD": ["BF.ADD", "filter", "__key__"], "TS.ADD": ["TS.ADD", "ts:__rand__", "*", "21.5", "ON_DUPLICATE", "LAST"],
+               "TS.RANGE of 100 samples": ["TS.RANGE", "series", "5000000", "5099000"],
+               "TS.RANGE of 1,000 samples, as averages of minutes": ["TS.RANGE", "series", "5000000", "5999000", "AGGREGATION", "avg", "60000"]}
+# A reading with one decimal for every second.
+FILL_SERIES = "local v = 200 for i = 1, 10000 do v = v + math.random(-3, 3) redis.call('TS.ADD', KEYS[1], 1000 * i, v / 10) end return 1"
 MODULE_KEYS = "5000"
 
 
@@ -226,6 +230,7 @@ class Run:
         with self.running(self.server("moon"), self.server("stack")) as servers:
             for server in servers:
                 self.bench.generate(server, MODULE_ROWS["JSON.SET of a document"], ["--sequential", "-n", MODULE_KEYS, "-r", MODULE_KEYS])
+                assert server.command("EVAL", FILL_SERIES, "1", "series").startswith(b":1")
             for name, load in MODULE_ROWS.items():
                 result.add(name, self.cpu_costs(servers, load, ["-P", "16", "-r", MODULE_KEYS]))
         return result

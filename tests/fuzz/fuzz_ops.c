@@ -35,6 +35,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct record *r = engine_record_try_new(type, BYTES_LIT("k"), -1);
     (void)!engine_value_apply(engine_value_of(r), input);
     (void)type->as_commands(input, &(struct engine_commands){check_words, BYTES_LIT("k"), true});
+    struct buf json = {.tag = MEM_EXEC};
+    (void)type->as_json(input, &json);
+    buf_free(&json);
     check_and_free(r, true);
 
     struct rdb_in in;

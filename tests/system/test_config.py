@@ -151,6 +151,7 @@ def other_value(client, name, now):
                "shutdown-on-sigterm": "force", "list-max-listpack-size": "-3", "list-max-ziplist-size": "-3",
                "notify-keyspace-events": "AKE", "key-load-delay": "3", "log-format": "json",
                "admin-cors-origins": "https://a.example https://b.example", "console-cors-origin": "https://c.example",
+               "bf-error-rate": "0.002", "ts-chunk-size-bytes": "128", "ts-compaction-policy": "max:1M:1h;avg:1h:1d",
                "maxmemory": "123456789", "bind": "127.0.0.1 ::1"}
     if name in special:
         return special[name]

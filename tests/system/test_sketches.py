@@ -164,3 +164,17 @@ def test_sketches_are_offloaded():
         offload.until_cold(clients[0], "b", "d")
         asked = [("TYPE", "b"), ("BF.MADD", "b", 1, "new"), ("TDIGEST.QUANTILE", "d", 0.3), ("DEBUG", "DIGEST")]
         assert clients[0].pipeline(asked) == clients[1].pipeline(asked)
+
+
+def test_settings_shape_new_filters_and_replay_does_not_need_them(tmp_path):
+    with start_moon(appendonly="yes", folder=str(tmp_path), args=[*DEBUG, "--bf-error-rate", "0.001", "--cf-max-expansions", "40"]) as node:
+        c = node.client(resp=3)
+        c.call("CONFIG", "SET", "bf-initial-size", 500, "bf-expansion-factor", 0, "cf-initial-size", 2, "cf-bucket-size", 4, "cf-max-iterations", 7)
+        assert c.call("CONFIG", "GET", "bf-error-rate") == {b"bf-error-rate": b"0.001"} and "between 0 and 1" in refusal(c, "CONFIG", "SET", "bf-error-rate", 1)
+        c.pipeline([("BF.ADD", "b", "a"), ("BF.RESERVE", "twin", 0.001, 500, "NONSCALING"), ("BF.ADD", "twin", "a"), ("CF.INSERT", "c", "ITEMS", *range(1000))])
+        assert c.call("DUMP", "b") == c.call("DUMP", "twin")
+        facts = c.call("CF.INFO", "c")
+        assert [facts[name] for name in (b"Number of filters", b"Bucket size", b"Max iterations", b"Number of buckets")] == [40, 4, 7, 2]
+        digest = c.call("DEBUG", "DIGEST")
+    with start_moon(appendonly="yes", folder=str(tmp_path), args=DEBUG) as node:
+        assert node.client().call("DEBUG", "DIGEST") == digest

@@ -1,10 +1,12 @@
 """Time series: the replies of Redis, a model of samples and rules in every copy, and queries by labels over shards and nodes."""
+import json
 import random
 import statistics
 
 import pytest
 
 from moonlib.cluster import start_cluster
+from moonlib.offload import ALL_COLD, ON, chill, count
 from moonlib.pair import has_reply
 from moonlib.psync import assert_equal, follow
 from moonlib.recorded import assert_as_recorded
@@ -168,12 +170,123 @@ def test_filtered_samples_are_no_neighbours(c):
     assert c.call("TS.RANGE", "k", "-", "+", "FILTER_BY_VALUE", 0, 5, "AGGREGATION", "twa,last", 10, "EMPTY") == [[0, 1, 1], [10, 1, 1], [20, 1, 1]]
 
 
-def test_a_txn_changes_a_series_unless_it_has_rules(c):
-    link(c)
-    assert c.pipeline([("TXN", "BEGIN"), ("TS.ADD", THIRD, 1, 1, "LABELS", "a", 1), ("TXN", "COMMIT"), ("TS.QUERYINDEX", "a=1")])[-1] == [THIRD.encode()]
+def test_events_and_history_say_what_happened_to_a_series_with_rules(node, c):
+    plain = node.client()
+    c.call("TEMPORAL.RETAIN", "{h}", 600000)
+    cursor, events = plain.call("CDC.READ", "*", "$")[0], []
+    link(c, "{h}s", "{h}d", "LABELS", "room", "hall")
+    c.pipeline([("TS.ADD", "{h}s", 1, 2.5), ("TS.ADD", "{h}s", 2, "nan"), ("TS.DEL", "{h}s", 2, 2), ("COPY", "{h}s", "{h}copy"), ("TS.DELETERULE", "{h}s", "{h}d"),
+                ("CMS.INITBYDIM", "{h}c", 4, 1), ("CMS.INCRBY", "{h}c", "a", 1), ("COPY", "{h}c", "{h}c2"), ("SET", "{h}end", 1)])
+    while not events or events[-1]["command"] != "SET":
+        cursor, *more = plain.call("CDC.READ", "*", cursor)
+        events += [json.loads(event)["after"] for event in more]
+
+    def changes(key):
+        return [change for event in events if event["command"] == "CDC.APPLY" and event["args"][0] == key for change in event["changes"]]
+
+    rule = {"op": "rule", "destination": "{h}d", "aggregator": "SUM", "bucket": 10, "align": 0}
+    assert changes("{h}s") == [rule, {"op": "add", "samples": [[1, 2.5]]}, {"op": "add", "samples": [[2, "nan"]]}, {"op": "delete", "from": 2, "to": 2},
+                               {"op": "delete-rule", "destination": "{h}d"}]
+    assert changes("{h}d") == [{"op": "source", "source": "{h}s"}, {"op": "delete-source"}]
+    assert changes("{h}copy") == [{"op": "create", "retention": 0, "duplicate_policy": "block", "labels": ["room", "hall"]}, rule, {"op": "add", "samples": [[1, 2.5]]}]
+    assert changes("{h}c2") == [{"op": "replace"}, {"op": "fill", "offset": 0, "bytes": 16}]
+    assert [b"TS.ADD", b"1", b"2.5"] in [entry[1:4] for entry in c.call("TEMPORAL.HISTORY", "{h}s")]
+    c.call("TEMPORAL.RETAIN", "{h}", 0)
+
+
+ADD_IN_SCRIPT = "return redis.call('TS.ADD', KEYS[1], ARGV[1], 1)"
+
+
+@pytest.mark.parametrize("workspace", [False, True])
+def test_a_txn_follows_rules(node, c, workspace):
+    place = Workspace(node, "SPREAD") if workspace else node
+    inside, other = place.client(), place.client()
+    inside.call("TXN", "BEGIN")
+    link(inside)
+    inside.pipeline([("TS.ADD", SOURCE, 1, 5), ("TS.MADD", SOURCE, 11, 1, SOURCE, 2, 1), ("EVAL", ADD_IN_SCRIPT, 1, SOURCE, 21)])
+    wanted = [[0, b"6"], [10, b"1"], [20, b"1"]]
+    assert inside.call("TS.RANGE", DESTINATION, "-", "+", "LATEST") == wanted and other.call("EXISTS", DESTINATION) == 0
+    assert inside.call("TXN", "COMMIT") == b"OK" and other.call("TS.RANGE", DESTINATION, "-", "+", "LATEST") == wanted
+
+    assert inside.pipeline([("TXN", "BEGIN"), ("EVAL", ADD_IN_SCRIPT, 1, SOURCE, 31), ("TS.GET", DESTINATION), ("TXN", "ABORT")])[1:3] == [31, [20, b"1"]]
+    assert other.call("TS.GET", DESTINATION) == [10, b"1"]
+    inside.pipeline([("TXN", "BEGIN"), ("TS.ADD", SOURCE, 31, 1)])
+    other.call("TS.ADD", DESTINATION, 500, 1)
+    assert "TXNCONFLICT" in refusal(inside, "TXN", "COMMIT") and other.call("TS.GET", SOURCE) == [21, b"1"]
+    assert inside.pipeline([("TXN", "BEGIN"), ("RENAME", SOURCE, THIRD), ("TS.DEL", THIRD, 1, 1), ("TXN", "COMMIT")]) == [b"OK", b"OK", 1, b"OK"]
+    assert other.call("TS.RANGE", DESTINATION, 0, 0) == [[0, b"1"]]
+
+
+def test_a_txn_equals_the_model_of_rules(c):
     c.call("TXN", "BEGIN")
-    assert "MULTI" in refusal(c, "TS.ADD", SOURCE, 1, 1) and "MULTI" in refusal(c, "RENAME", SOURCE, "other")
-    c.call("TXN", "ABORT")
+    Model(c, 7).run(c, 300, "plain")
+    inside = [c.call("TS.RANGE", key, "-", "+", "LATEST") for key in ("k", *RULES)]
+    assert c.call("TXN", "COMMIT") == b"OK" and [c.call("TS.RANGE", key, "-", "+", "LATEST") for key in ("k", *RULES)] == inside
+    c.call("FLUSHALL")
+    Model(c, 7).run(c, 300, "plain")
+    assert [c.call("TS.RANGE", key, "-", "+", "LATEST") for key in ("k", *RULES)] == inside
+
+
+def test_offloaded_series_are_found_by_their_labels():
+    keys = [f"s{i:02}" for i in range(30)]
+    with start_moon(shards=3, args=[*ON, "--disk-offload-min-value-size", "0"]) as node:
+        c = node.client(resp=3)
+        c.pipeline([("TS.ADD", key, time, i, "LABELS", "a", 1, "odd", i % 2) for i, key in enumerate(keys) for time in (1, 2)])
+        link(c)
+        c.pipeline([("TS.CREATE", "empty", "LABELS", "a", 1), ("TS.ALTER", DESTINATION, "LABELS", "a", 2), ("TS.ADD", SOURCE, 1, 7)])
+        from_labels = [("TS.QUERYINDEX", "a=1", "odd=1"), ("TS.MGET", "WITHLABELS", "FILTER", "a=1"), ("TS.QUERYLABELS", "LABELS")]
+        from_samples = [("TS.MRANGE", "-", "+", "FILTER", "a=1"), ("TS.MGET", "LATEST", "FILTER", "a=2")]
+        wanted, digest = c.pipeline(from_labels + from_samples), c.call("DEBUG", "DIGEST")
+        chill(c, *keys, "empty", SOURCE, DESTINATION)
+        loads = count(c, "loads")
+        assert c.pipeline(from_labels) == wanted[:3] and count(c, "loads") == loads
+        blocking = count(c, "blocking_loads")
+        assert c.call(*from_samples[0]) == wanted[3] and count(c, "blocking_loads") == blocking
+        assert c.pipeline(from_labels + from_samples) == wanted and c.call("DEBUG", "DIGEST") == digest
+        for _ in range(3):  # A series that was only read goes back to the copy that the file still has.
+            chill(c, *keys, SOURCE, DESTINATION)
+            assert c.pipeline(from_labels + from_samples) == wanted
+        chill(c, *keys, SOURCE, DESTINATION)
+        c.pipeline([("DEL", "s00"), ("SET", "s02", 1), ("RENAME", "s04", "t"), ("TS.ALTER", "s06", "LABELS"), ("MOVE", "s08", 1), ("TS.ADD", SOURCE, 11, 1)])
+        assert c.call("TS.QUERYINDEX", "odd=0") == [key.encode() for key in [*keys[10::2], "t"]] and c.call("TS.GET", DESTINATION) == [0, 7]
+        assert c.pipeline([("FLUSHALL",), ("TS.QUERYINDEX", "a=1")])[1] == []
+
+
+def test_series_that_are_offloaded_at_once_equal_their_model():
+    with start_moon(shards=2, args=ALL_COLD) as node:
+        c = node.client(resp=3)
+        model = Model(c, 3)
+        c.call("TS.ALTER", "k", "LABELS", "a", 1)
+        for _ in range(10):
+            model.run(c, 30, "plain")
+            assert c.call("TS.MRANGE", "-", "+", "FILTER", "a=1")[b"k"][-1] == c.call("TS.RANGE", "k", "-", "+")
+        model.check(c)
+
+
+def test_settings_shape_new_series():
+    with start_moon(shards=3, args=["--ts-compaction-policy", "max:1M:1h;std.p:10s:0m:1s", "--ts-retention-policy", "999999"]) as node:
+        c = node.client(resp=3)
+        c.call("CONFIG", "SET", "ts-duplicate-policy", "SUM", "ts-chunk-size-bytes", 128, "ts-encoding", "uncompressed", "ts-ignore-max-val-diff", 0.5)
+        ways = {"a": [("TS.ADD", "a", 1, 1, "LABELS", "x", "y")], "b": [("MULTI",), ("TS.INCRBY", "b", 1, "TIMESTAMP", 1), ("EXEC",)],
+                "c": [("EVAL", ADD_IN_SCRIPT, 1, "c", 1)], "d": [("TXN", "BEGIN"), ("TS.ADD", "d", 1, 1), ("TXN", "COMMIT")]}
+        for key, commands in ways.items():
+            c.pipeline([*commands, ("TS.ADD", key, 1, 2), ("TS.ADD", key, 60000, 0)])
+            assert c.call("TS.INFO", key)[b"rules"] == {f"{key}_MAX_60000".encode(): [60000, b"MAX", 0], f"{key}_STD.P_10000_1000".encode(): [10000, b"STD.P", 1000]}
+            assert c.call("TS.GET", f"{key}_MAX_60000") == [0, 3]
+        names = [b"retentionTime", b"chunkSize", b"chunkType", b"ignoreMaxValDiff", b"labels"]
+        assert [c.call("TS.INFO", "a")[name] for name in names] == [999999, 128, b"compressed", 0.5, {b"x": b"y"}]
+        assert [c.call("TS.INFO", "a_MAX_60000")[name] for name in names] == [
+            3600000, 128, b"uncompressed", 0.5, {b"x": b"y", b"aggregation": b"MAX", b"time_bucket": b"60000"}]
+        c.pipeline([("TS.CREATE", "e_MAX_60000"), ("TS.ADD", "e", 1, 1)])
+        assert c.call("TS.INFO", "e_MAX_60000")[b"rules"] == {} and list(c.call("TS.INFO", "e")[b"rules"]) == [b"e_STD.P_10000_1000"]
+        for wrong in "max", "max:0s:1h", "p99:1M:1h", "max:1:1h", "max:1M:1h:1s:1s", "max:99999999999999999d:1h":
+            assert "aggregator:bucket" in refusal(c, "CONFIG", "SET", "ts-compaction-policy", wrong)
+        assert "multiple of 8" in refusal(c, "CONFIG", "SET", "ts-chunk-size-bytes", 100)
+        assert c.pipeline([("CONFIG", "SET", "ts-compaction-policy", ""), ("TS.ADD", "f", 1, 1), ("KEYS", "f*")])[2] == [b"f"]
+
+
+def test_a_txn_makes_a_series_that_labels_find(c):
+    assert c.pipeline([("TXN", "BEGIN"), ("TS.ADD", THIRD, 1, 1, "LABELS", "a", 1), ("TXN", "COMMIT"), ("TS.QUERYINDEX", "a=1")])[-1] == [THIRD.encode()]
 
 
 def test_the_index_follows_what_happens_to_keys(node, c):
@@ -224,3 +337,25 @@ def test_a_cluster_answers_from_any_node():
             assert node.call("TS.QUERYINDEX", "kind=raw") == [b"{a}s", b"{b}s"]
             assert node.call("TS.MRANGE", "-", "+", "LATEST", "FILTER", "kind=sum", "GROUPBY", "kind", "REDUCE", "sum") == [
                 [b"kind=sum", [], [[0, b"2"], [10, b"4"]]]]
+        first.call("CONFIG", "SET", "ts-compaction-policy", "max:1M:1h")
+        assert "hash tag" in first.error("TS.ADD", "b", 1, 1) and first.call("EXISTS", "b") == 0
+        assert first.call("TS.ADD", "{b}n", 1, 1) == 1 and first.call("EXISTS", "{b}n_MAX_60000") == 1
+
+
+def test_every_kind_of_value_and_distance_reads_back_from_any_range(c):
+    rng, samples, time = random.Random(11), [], 0
+    kinds = [lambda: rng.randint(-999, 999) / 10, lambda: round(rng.uniform(-1e9, 1e9), rng.randint(0, 7)), lambda: rng.uniform(-2e-3, 2e-3),
+             lambda: rng.choice((-1, 1)) * rng.random() * 10.0 ** rng.randint(-300, 300), lambda: float(rng.randint(0, 3)), lambda: 999999999.999999]
+    for _ in range(60):
+        kind, distances = rng.choice(kinds), rng.choice(([1000], [999, 1000, 1001], [1, 200, 3000, 2**20, 2**40]))
+        for _ in range(40):
+            samples.append([time := time + rng.choice(distances), kind()])
+    c.pipeline([("TS.ADD", "k", time, repr(value)) for time, value in samples])
+    for _ in range(60):
+        first, last = sorted(rng.sample(range(len(samples)), 2))
+        wanted, limit = samples[first:last + 1], rng.randint(1, 1000)
+        ends = wanted[0][0], wanted[-1][0]
+        assert c.call("TS.RANGE", "k", *ends) == wanted == c.call("TS.REVRANGE", "k", *ends)[::-1]
+        assert c.call("TS.RANGE", "k", *ends, "COUNT", limit) == wanted[:limit]
+        values = [value for _, value in wanted]
+        assert c.call("TS.RANGE", "k", *ends, "AGGREGATION", "min,max,last,count", 2**62) == [[0, min(values), max(values), values[-1], len(values)]]

@@ -159,6 +159,13 @@ def test_new_types_wait_until_no_member_runs_the_previous_release():
             hand_over(first)
         for words in writes:
             assert "previous release" in first.error(*words)
+            script = ("EVAL", "return redis.call(unpack(ARGV))", 1, words[1], *words)
+            assert "previous release" in first.error(*script)
+            with first.client() as c:
+                assert "previous release" in str(c.pipeline([("MULTI",), words, ("EXEC",)])[2][0])
+                for inside in words, script:
+                    assert "previous release" in str(c.pipeline([("TXN", "BEGIN"), inside, ("TXN", "COMMIT")])[1])
+        assert first.call("DBSIZE") == 0
         for node in others:
             replace(node, None, groups)
         soon(lambda: serving(groups[0]).error(*writes[0]) == "")
