@@ -5,6 +5,7 @@
 #include "shard/base/xxh3.h"
 
 #define SAMPLE_KEYS_MAX 1000u
+#define SUGGESTIONS_TYPE "trietype0" /* Moon keeps these keys of Redis as sorted sets. */
 #define SAMPLE_BYTES_MAX (256 << 10)
 
 struct reading {
@@ -18,6 +19,7 @@ static const struct reading readings[] = {
     {"hash", "HGETALL", "", false},
     {"zset", "ZRANGE", "0 -1 WITHSCORES", true},
     {"stream", "XRANGE", "- +", true},
+    {SUGGESTIONS_TYPE, "FT.SUGLEN", "", true},
 };
 
 /* Replies nest four deep at most. */
@@ -72,7 +74,9 @@ static bool is_equal(struct pair *p)
 {
     const struct resp_value *theirs;
     const struct reading *contents = NULL;
-    if (!agree(p, &(struct reading){.command = "TYPE", .arguments = ""}, &theirs)) return false;
+    if (!agree(p, &(struct reading){.command = "TYPE", .arguments = ""}, &theirs) &&
+        !bytes_is(theirs->text, SUGGESTIONS_TYPE))
+        return false;
     for (size_t i = 0; i < COUNT_OF(readings); i++)
         if (bytes_is(theirs->text, readings[i].type)) contents = &readings[i];
     if (!agree(p, &(struct reading){.command = "PEXPIRETIME", .arguments = ""}, &theirs))

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "cli/copy/definitions.h"
+#include "shard/base/num.h"
 
 #define PROBE_INDEX "moonctl-import-probe"
 
@@ -34,6 +35,22 @@ static const char *ordinary_name(struct bytes name)
     return NULL;
 }
 
+/* A temporary index becomes permanent, as it does in a snapshot. Returns the new number of words. */
+static uint32_t drop_temporary(struct bytes *argv, uint32_t argc)
+{
+    uint64_t count;
+    for (uint32_t i = 2; i + 2 < argc && !bytes_is(argv[i], "SCHEMA"); i++) {
+        if (!num_parse_u64(argv[i + 1], &count)) continue;
+        if (bytes_is(argv[i], "TEMPORARY")) {
+            memmove(argv + i, argv + i + 2, (argc - i - 2) * sizeof *argv);
+            return argc - 2;
+        }
+        if ((bytes_is(argv[i], "PREFIX") || bytes_is(argv[i], "STOPWORDS")) && count < argc)
+            i += 1 + (uint32_t)count;
+    }
+    return argc;
+}
+
 /* Returns the error with which the target has refused the command for good, or no bytes. Other errors fail the sink. */
 static struct bytes run(struct sink *s, uint32_t db, const char *name, const struct bytes *argv,
                         uint32_t argc)
@@ -43,6 +60,7 @@ static struct bytes run(struct sink *s, uint32_t db, const char *name, const str
     *(struct bytes *)(void *)words.data = bytes_of(name);
     /* Redis logs the deletion of the documents, too, so the options of a drop are left out. */
     if (strcmp(name, "FT.DROPINDEX") == 0) argc = 2;
+    if (strcmp(name, "FT.CREATE") == 0) argc = drop_temporary((void *)words.data, argc);
     struct bytes error =
         sink_drain(s) ? definition_try(s, db, (const void *)words.data, argc) : BYTES_LIT("");
     buf_free(&words);

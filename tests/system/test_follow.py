@@ -91,6 +91,7 @@ def test_a_redis_cluster_of_three_moves_into_four_under_load(tmp_path):
         held = everything(target.nodes)
         assert held == everything(source) and held["0/b"]["value"] == str(counter.last)
         assert [node.call("CONFIG", "GET", "import-mode")[1] for node in target.nodes] == [b"no"] * 4
+        print(f"{paused_ms} ms without writes")
         assert paused_ms < 30000  # It is about 100 on a quiet machine.
 
 
@@ -201,9 +202,10 @@ def test_a_second_copy_brings_definitions_up_to_date(tmp_path):
 
 
 @contextlib.contextmanager
-def redis_with_search(oracle, stream):
-    """Stands for a Redis 8.8 with its search engine: PSYNC gets a real dump of one, and the oracle answers most other commands."""
-    dump = Path(ROOT, "tests/fixtures/modules-redis-8.8/dump.rdb").read_bytes()
+def redis_with_search(oracle, stream, dump=None, replies=()):
+    """Stands for a Redis 8.8 with its search engine: PSYNC gets a real dump of one, and the oracle answers what `replies` does not."""
+    replies = {b"FT._LIST": encode(["a", "b", "c", "unreadable"]), **dict(replies)}
+    dump = dump or Path(ROOT, "tests/fixtures/modules-redis-8.8/dump.rdb").read_bytes()
     commands = b"".join(encode(shlex.split(command)) for command in stream)
 
     class Relay(socketserver.BaseRequestHandler):
@@ -212,8 +214,8 @@ def redis_with_search(oracle, stream):
                 while request := self.request.recv(65536):
                     if b"\r\nPSYNC\r\n" in request:
                         self.request.sendall(b"+FULLRESYNC %s 0\r\n$%d\r\n%s%s" % (b"a" * 40, len(dump), dump, commands))
-                    elif b"FT._LIST" in request:
-                        self.request.sendall(encode(["a", "b", "c", "unreadable"]))
+                    elif fixed := [reply for word, reply in replies.items() if word in request]:
+                        self.request.sendall(fixed[0])
                     elif b"\r\nACK\r\n" not in request and request.strip():
                         behind.sendall(request + encode(["ECHO", "the end"]))
                         reply = b""
@@ -231,7 +233,7 @@ def redis_with_search(oracle, stream):
 
 
 def test_the_indexes_of_redis_come_along_or_are_named_first(tmp_path):
-    stream = ["FT._CREATEIFNX i PREFIX 1 doc: SCHEMA t TEXT", *["FT._ALTERIFNX i SCHEMA ADD n NUMERIC"] * 2, "_FT._ALIASADDIFNX live i",
+    stream = ["FT._CREATEIFNX i PREFIX 1 doc: TEMPORARY 100 SCHEMA t TEXT", *["FT._ALTERIFNX i SCHEMA ADD n NUMERIC"] * 2, "_FT._ALIASADDIFNX live i",
               "HSET doc:1 t kiwi n 3", "FT._CREATEIFNX gone PREFIX 1 doc: SCHEMA t TAG", *["FT._DROPINDEXIFX gone _FORCEKEEPDOCS"] * 2,
               "FT._CREATEIFNX odd NOSUCHOPTION SCHEMA t TEXT", "FT.DICTDEL words plum", "FT.SUGADD sug hero 9", "SET done 1"]
     with start_oracle() as oracle, redis_with_search(oracle, stream) as source, start_cluster(2, **OPTIONS) as target, Anywhere(target.nodes) as c:
@@ -243,6 +245,21 @@ def test_the_indexes_of_redis_come_along_or_are_named_first(tmp_path):
             assert "FT.CREATE odd of the source does not come along" in run.said()
         assert sorted(c.call("FT._LIST")) == [b"a", b"c", b"i"] and c.call("FT.SEARCH", "live", "kiwi @n:[3 3]", "NOCONTENT") == [1, b"doc:1"]
         assert b"boy" in c.call("FT.SYNDUMP", "al") and c.call("FT.DICTDUMP", "words") == [b"kiwi"] and c.call("FT.SUGLEN", "sug") == 3
+
+
+def test_suggestions_of_redis_pass_the_comparison_of_a_cutover(tmp_path):
+    backlog = b"role:master\r\nrepl_backlog_first_byte_offset:1\r\nrepl_backlog_histlen:0\r\n"
+    replies = {b"FT._LIST": b"*0\r\n", b"\r\nTYPE\r\n": b"+trietype0\r\n", b"FT.SUGLEN": b":1\r\n",
+               b"\r\nreplication\r\n": b"$%d\r\n%s\r\n" % (len(backlog), backlog)}
+    with start_oracle() as oracle, oracle.client() as c, start_moon() as target, target.client() as there:
+        c.call("SET", "sug", "stands for the suggestions")
+        with redis_with_search(oracle, ["FT.SUGADD sug hero 9"], b"REDIS0012\xff" + bytes(8), replies) as source, follow(tmp_path, source, target) as run:
+            await_following(run, target)
+            soon(lambda: there.call("EXISTS", "sug"))
+            there.call("FT.SUGADD", "sug", "more", 1)
+            assert "such as sug" in ctl("import", "cutover", "-p", target.port, "--compare-all")[2]
+            there.call("FT.SUGDEL", "sug", "more")
+            cut_over(run, target, "--compare-all")
 
 
 def test_a_library_that_moon_refuses_is_named_first():
