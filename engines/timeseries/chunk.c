@@ -222,8 +222,10 @@ HOT_INLINE void read_any(struct reader *r, const uint8_t *data)
     r->bit += r->width;
 }
 
-/* Most samples keep their distance and their window, and lie in one word. Whether such a value repeats is as good as random, so a
- * mask decides that instead of a branch. */
+/* Most samples keep their distance, and their window or their value. These are their first bits. Branches beat masks here, also for
+ * random data, because the CPU need not wait for one sample's bits to find the next. */
+enum { SAME_VALUE = 0, SAME_WINDOW = 2 };
+
 static uint32_t decode_compressed(const struct chunk *c, const uint8_t *data, int64_t until,
                                   struct sample *out)
 {
@@ -231,10 +233,12 @@ static uint32_t decode_compressed(const struct chunk *c, const uint8_t *data, in
     struct reader r = {.value = bits_of(c->first.value)};
     int64_t time = c->first.time;
     for (*out++ = c->first; out < end && time <= until; out++) {
-        uint64_t word = word_at(data, r.bit), differs = 0 - (word >> 1 & 1);
-        if (likely((0x15u >> (word & 7) & 1) && r.short_mask != 0)) { /* 000, 010 or 100 */
-            r.value ^= (word >> 3 & r.short_mask & differs) << r.trailing;
-            r.bit += 2 + ((r.width + 1) & differs);
+        uint64_t word = word_at(data, r.bit);
+        if (likely((word & 7) == SAME_WINDOW && r.short_mask != 0)) {
+            r.value ^= (word >> 3 & r.short_mask) << r.trailing;
+            r.bit += 3 + r.width;
+        } else if ((word & 3) == SAME_VALUE) {
+            r.bit += 2;
         } else {
             read_any(&r, data);
         }
