@@ -14,7 +14,6 @@ PROGRAMS = {
     "jedis": ("java", "clients.JedisWork"),
     "celery, rq, dramatiq, huey, channels": ("python", "frameworks.py"),
     "redisvl, langchain": ("python", "vector_stores.py"),
-    "langgraph, redis-om, redisvl, langchain: json": ("python", "documents.py"),
     "bullmq, bull, socket.io, rate-limiter-flexible": ("node", "frameworks.mjs"),
     "asynq, redis_rate, redsync": ("go", "bin/frameworks"),
     "redisson, spring-session": ("java", "clients.FrameworksWork"),
@@ -33,4 +32,11 @@ def test_library(served, name):
 @pytest.mark.parametrize("served", [1, 4], indirect=True)  # redis-server has no graphs
 def test_falkordb_and_langchain(served):
     argv, folder = command("python", "graphs.py")
+    served.passes(argv, cwd=folder)
+
+
+@pytest.mark.timeout(1500)
+@pytest.mark.parametrize("served", [1, 4], indirect=True)  # redis-server has no JSON and no search
+def test_frameworks_that_keep_documents(served):
+    argv, folder = command("python", "documents.py")
     served.passes(argv, cwd=folder)
