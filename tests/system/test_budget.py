@@ -84,7 +84,7 @@ def test_transactions_and_cursors_share_the_budget():
         tenant = Workspace(node)
         bound = tenant.client()
         bound.call("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC")
-        bound.pipeline([("HSET", i, "n", i) for i in range(5)])
+        bound.pipeline([("HSET", i, "n", i) for i in range(200)])
         replies = bound.pipeline_raw([("FT.AGGREGATE", "i", "*", "LOAD", 1, "@n", "WITHCURSOR", "COUNT", 1)] * 100)
         assert replies[0].startswith(b"*") and replies[-1].startswith(b"-OOM")
         assert 512 << 10 < figures(c)["work_memory_held"] <= 1 << 20

@@ -468,8 +468,10 @@ static void join_rows(struct call *c, void *arg, const struct bytes *parts, uint
         return;
     }
     guard_set_timeout(&s->guard, s->a.find.timeout_ms);
-    s->parts = keep_parts(part, count, s->a.with_cursor || s->a.loads_late, &s->arena);
-    paced_call(c, s->parts.are_long || groups_again(&s->a), run, ran, s);
+    /* The answers are freed when this function returns, so work that goes on later needs copies. */
+    bool in_slices = groups_again(&s->a);
+    s->parts = keep_parts(part, count, in_slices || s->a.with_cursor || s->a.loads_late, &s->arena);
+    paced_call(c, in_slices || s->parts.are_long, run, ran, s);
 }
 
 static void ask_rows(struct call *c, struct result *s, struct bytes counts)
