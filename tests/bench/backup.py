@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
 """What a backup costs the clients of a node, and what a restore costs beside a restart.
 
-    tests/bench/backup.py [latency restore] [--keys 3m] [--rate 20000] [--pairs 9] [--json FILE]
+    tests/bench/backup.py [latency restore] [--keys 3m] [--rate 10000] [--pairs 9] [--json FILE]
 
 The node has one shard on the first CPU, 16-byte keys and 64-byte values. The clients and moonctl share the other CPUs.
 
 latency  Clients send SETs at a fixed rate. Pairs of runs compare their p99 without a backup and while full backups run
-         one after the other; the median of the pairs counts. This needs a quiet machine.
+         one after the other; the median of the pairs counts. moonctl gives way to the clients, as if it ran on a
+         machine of its own. This needs a quiet machine.
 restore  CPU time of a restart from a checkpoint, and of a restore of the same data into a new node. The target's time is what
          limits a core of the target; moonctl and its scratch node use cores of the machine that runs them.
 
@@ -35,9 +36,9 @@ WINDOW_SECONDS = 2
 ROUNDS = 3
 
 
-def moonctl(ctl, server, *words):
-    done = subprocess.run([ctl, *map(str, words), "-p", str(server.port)], capture_output=True, text=True, check=False,
-                          preexec_fn=lambda: os.sched_setaffinity(0, OTHER_CPUS))
+def moonctl(ctl, server, *words, gives_way=False):
+    place = ["taskset", "-c", ",".join(map(str, OTHER_CPUS)), *(["chrt", "--idle", "0"] if gives_way else [])]
+    done = subprocess.run([*place, ctl, *map(str, words), "-p", str(server.port)], capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise Failed(f"moonctl {words[0]}: {done.stderr.strip()}")
     return done.stdout
@@ -66,7 +67,7 @@ class Backups(threading.Thread):
         try:
             while not self.ends:
                 begun = time.monotonic()
-                moonctl(self.ctl, self.server, "backup", "create", self.store, "--full")
+                moonctl(self.ctl, self.server, "backup", "create", self.store, "--full", gives_way=True)
                 self.seconds.append(time.monotonic() - begun)
         except Failed as failure:
             self.error = failure
@@ -139,7 +140,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="*", default=list(PARTS), metavar="PART", help=" ".join(PARTS))
     parser.add_argument("--keys", type=number, default=3 * 10**6)
-    parser.add_argument("--rate", type=number, default=20000, help="commands a second")
+    parser.add_argument("--rate", type=number, default=10000, help="commands a second")
     parser.add_argument("--pairs", type=int, default=9)
     parser.add_argument("--json", metavar="FILE")
     options = parser.parse_args()
