@@ -125,8 +125,9 @@ static enum cli_exit verify_one(struct repository *r, struct backup *b)
     if (k.failure != CLI_OK) return store_fail(&r->store, k.failure, r->verb);
     code = k.faults > 0 ? CLI_UNHEALTHY : check_key(&r->store, b);
     if (code != CLI_OK) return code;
-    printf("%s is intact: %.1f MB in %zu parts, archived up to %s\n", path, (double)k.bytes / 1e6,
-           COUNT_IN(struct part, &b->manifest.parts), time_text_of(b->archived_us).text);
+    size_t parts = COUNT_IN(struct part, &b->manifest.parts);
+    printf("%s is intact: %.1f MB in %zu part%s, archived up to %s\n", path, (double)k.bytes / 1e6,
+           parts, parts == 1 ? "" : "s", time_text_of(b->archived_us).text);
     return CLI_OK;
 }
 
