@@ -133,7 +133,7 @@ third_party = $(foreach r,$1,$(LIBS_$r))
 PROGRAMS := $(if $(wildcard node/main.c),$(OUT)/moon) $(if $(wildcard cli/main.c),$(OUT)/moonctl)
 UNIT_SRCS := $(sort $(foreach depth,* */* */*/* */*/*/*,$(wildcard tests/unit/$(depth)/test_*.c)))
 TSAN_SRCS := $(filter tests/unit/shard/rt/test_mailbox% tests/unit/shard/rt/test_reactor% \
-    tests/unit/shard/journal/test_track%,$(UNIT_SRCS))
+    tests/unit/shard/journal/test_track% tests/unit/engines/search/vector/test_team%,$(UNIT_SRCS))
 # tests/sim: sim_*.c are programs, the rest is the simulated world they (and unit tests) run in.
 SIM_SRCS := $(sort $(wildcard tests/sim/sim_*.c))
 # sim_cluster replaces the bus, so its world stays out of the archive that every test links.
@@ -161,7 +161,7 @@ help:
 	@echo 'make run                 what is missing, build, one node in the foreground'
 	@echo 'make test                what is missing, build, all tests, one summary'
 	@echo 'make check [T=shard/ds/test_table]   unit tests under ASan and UBSan'
-	@echo 'make check-tsan [T=…]    the tests of mailbox and reactor under TSan'
+	@echo 'make check-tsan [T=…]    the unit tests with threads under TSan'
 	@echo 'make sim [T=…]           simulations with their fixed seeds'
 	@echo 'make fuzz [T=…] [FUZZ_SECONDS=10]    every fuzz target for some seconds'
 	@echo 'make bench [BENCH=--quick]   moon beside redis-server; tests/bench/README.md'

@@ -77,7 +77,12 @@ struct engine_answer {
     bool cancelled;           /* the client has gone: long work should end now, with an error */
     void *
         job; /* the engine's own, NULL at first: what it keeps from slice to slice, and frees in the last */
+    void *plan; /* What `plan_new` made for this question, or NULL. All shards get the same. */
+    bool plans; /* This is the step before a round, and `out` is not used. */
+    bool
+        is_borrowed; /* Another thread runs this slice than the next ones, so it must not start a fiber. */
 };
+#define ERR_CANCELLED "Query was cancelled: by QUERY KILL, or because the client has gone"
 /* All parts are there, by shard: writes the reply, or asks again (engine_ask), and the reply is that of the last one. If the
  * client has gone c->conn is NULL and the reply is muted: then there is nobody to ask for. */
 typedef void engine_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count);
@@ -139,6 +144,13 @@ struct engine {
     bool (*work)(struct engine_state *e, uint32_t budget_us);
     /* A slice of this shard's part of an answer (engine_ask); true: call again. */
     bool (*answer)(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
+    bool answers_borrowed; /* The thread that asks may run the first slice of a sleeping shard. */
+    /* For work that a node does once, not on each shard. If `plan_new` returns a plan, each round of answers follows a call of
+     * `answer` with `plans` on one shard. After a round, `plan_again` says whether to discard its parts and run another. These
+     * three run on the thread that asks. */
+    void *(*plan_new)(struct bytes question, uint32_t shards);
+    bool (*plan_again)(void *plan);
+    void (*plan_free)(void *plan);
 
     /* Any thread, while the shards work: numbers kept by stat_bump() and read by stat_get() only. */
     uint64_t (*memory)(const struct engine_state *e); /* bytes, for INFO */
@@ -156,6 +168,8 @@ struct engine {
 void engine_listen(struct engine_host *host, bool on);
 /* `work` is called, from the next turn on. */
 void engine_wake(struct engine_host *host);
+/* The same from any thread, until the engine's state is closed. */
+void engine_rouse(struct engine_host *host);
 int64_t engine_now_ms(
     const struct engine_host *host); /* not for `apply`: it must do the same at any time */
 /* A key as it is; expired ones are there until they are deleted. Borrowed until the next change. */

@@ -1,5 +1,7 @@
 #include "engines/search/question.h"
 
+#include "engines/search/query/plan.h"
+
 void question_write(struct buf *out, enum question kind, uint8_t db, const struct bytes *argv,
                     uint32_t argc)
 {
@@ -118,6 +120,7 @@ bool answers_failed(struct call *c, struct bytes *parts_out, const struct bytes 
 
 bool search__answer(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
 {
+    if (a->plans) return plan_step(e, a, budget_us);
     switch ((enum question)a->question.data[0]) {
     case ASK_COUNT:
         return answer_count(e, a, budget_us);

@@ -55,7 +55,6 @@ struct kept_parts keep_parts(const struct bytes *parts, uint32_t count, bool cop
                              struct arena *arena);
 #define LONG_ITEMS 1024u /* hits or rows: sorting and writing more takes several slices */
 
-#define ERR_CANCELLED "Query was cancelled: by QUERY KILL, or because the client has gone"
 #define ERR_LATE "Timeout limit was reached"
 
 /* A question waits until its index has read the keys that were there before it, and spends its own slices on that. */

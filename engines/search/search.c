@@ -4,6 +4,7 @@
 #include "engines/search/units.h"
 
 #include "engines/search/index/past.h"
+#include "engines/search/query/plan.h"
 #include "engines/search/version.h"
 #include "engines/workspace/workspace.h"
 #include "shard/base/limits.h"
@@ -294,7 +295,7 @@ static struct engine_state *open_state(struct engine_host *host)
 
 static void close_state(struct engine_state *e)
 {
-    graphs_forget(e);
+    graphs_close(e);
     past_free(e);
     catalog_free(e);
     for (uint32_t i = 0; i < SAVED_KEYS; i++) {
@@ -433,7 +434,7 @@ static const struct cmd_spec rows[] = {
     {.name = "FT.TAGVALS", .run_conn = search__run_tagvals, .arity = 3, ASKS, .preset = PRESET_SEARCH, .txn = IN_TXN_INDEX,
      .complexity = "O(N), N the tags", .summary = "Returns all tags of a field.", .syntax = "index-name field"},
     {.name = "FT.TRACE", .run_conn = search__run_trace, .arity = -4, ASKS, .preset = PRESET_SEARCH,
-     .complexity = "O(log N), N the documents", .summary = "Returns the way of a vector search through the HNSW layers of each shard.", .syntax = "index-name field vector [EF_RUNTIME ef]"},
+     .complexity = "O(log N), N the documents", .summary = "Returns the way of a vector search through the HNSW layers.", .syntax = "index-name field vector [EF_RUNTIME ef]"},
 };
 // clang-format on
 static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};
@@ -457,6 +458,10 @@ const struct engine search_engine = {
     .clear = catalog_clear,
     .work = work,
     .answer = search__answer,
+    .answers_borrowed = true,
+    .plan_new = plan_new,
+    .plan_again = plan_again,
+    .plan_free = plan_free,
     .memory = memory,
     .info = info,
     .check = check,

@@ -34,11 +34,10 @@ struct saved {        /* what the documents of a key had when it was opened */
 struct graphs { /* graphs.c */
     /* The one that is being saved. */
     const union store *saved;
-    uint64_t source;
-    uint32_t cursor, pieces;
+    uint32_t cursor;
     uint16_t slot;
-    /* Those that have come in. */
-    struct waiting_graph *waiting;
+    bool holds; /* Some field links nothing, because saved links have come in for it. */
+    uint64_t stops_seen;
     struct timer tick;
 };
 
@@ -51,6 +50,7 @@ struct engine_state {
     struct coverage coverage;
     struct view *views; /* past.h */
     struct graphs graphs;
+    _Atomic bool is_roused; /* Some index is. */
     struct alias *aliases;
     struct dictionary *dictionaries;
     uint64_t version;     /* of the catalog: how often it changed */
@@ -92,13 +92,14 @@ const struct dictionary *dicts_find(const struct engine_state *e, uint8_t db, st
                                     struct bytes name);
 bool dict_has(const struct dictionary *d, struct bytes word);
 
-/* ---- graphs.c: saved vector graphs */
+/* ---- graphs.c: the vector graphs that the shards share */
 
 void graphs_freeze(struct engine_state *e, bool on);
 bool graphs_save(struct engine_state *e, engine_put *put, void *to);
 void graphs_apply(struct engine_state *e, const struct engine_unit *u);
-void graphs_work(struct engine_state *e); /* before the indexes work */
-void graphs_forget(struct engine_state *e);
+void graphs_work(struct engine_state *e);   /* before the indexes work */
+void graphs_forget(struct engine_state *e); /* the saved links that have come in */
+void graphs_close(struct engine_state *e);
 
 /* ---- search.c */
 /* An index has entered the catalog, or has left it. `scans`: all keys are to be read into it, in `work`. */

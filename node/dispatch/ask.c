@@ -1,5 +1,7 @@
 /* Sends an engine's query, such as a search, to all shards. Each worker computes its shard's
- * result in slices between loop iterations, and the connection's worker joins the results. */
+ * result in slices between loop iterations, and the connection's worker joins the results. If
+ * the engine has a plan for the query, the connection's worker works on that first, and the engine
+ * may ask for further rounds. */
 #include "node/dispatch/ask.h"
 
 #include "node/dispatch/dispatch.h"
@@ -13,6 +15,7 @@ struct question {
     const struct engine *engine;
     struct buf text;
     bool *foreign; /* NULL, or the slots to leave out. */
+    void *plan;    /* NULL, or the engine's plan. */
     engine_join *join;
     void *arg;
     struct question *next, **link; /* Links the queries of the worker that asked. */
@@ -95,8 +98,20 @@ static bool init(void)
     return true;
 }
 
+static void wake_roused(struct worker *w)
+{
+    engines_wake_roused(&w->shard);
+}
+
+static bool is_roused(const struct worker *w)
+{
+    return engines_are_roused(&w->shard);
+}
+
 const struct worker_part questions_part = {.init = init,
                                            .state_bytes = sizeof(struct questions),
+                                           .pass_begin = wake_roused,
+                                           .pending = is_roused,
                                            .cron = cancel_after_eof,
                                            .conn_closed = cancel_closed};
 
@@ -126,9 +141,51 @@ static void begin_part(struct worker *w, struct everywhere *ask, void *arg)
                             .ask = ask,
                             .in_call = w->running != NULL,
                             .memory = work_memory_for(scope_bytes(&q->running.facts.scope))};
-    engine_answer_begin(&w->shard, q->engine, buf_bytes(&q->text), hides ? q->foreign : NULL,
-                        &q->running.killed, worker_answer_out(w, ask), slice_done,
+    const struct engine_answer answer = {.question = buf_bytes(&q->text),
+                                         .hidden_slots = hides ? q->foreign : NULL,
+                                         .out = worker_answer_out(w, ask),
+                                         .plan = q->plan,
+                                         .is_borrowed = !worker_is_self(w)};
+    engine_answer_begin(&w->shard, q->engine, answer, &q->running.killed, slice_done,
                         &q->part[w->index]);
+}
+
+static void plan_slice_done(struct shard *s, void *ctx, uint64_t ticks, bool last)
+{
+    assert(worker_is_held(node.workers[s->index]));
+    struct asked_part *p = ctx;
+    if (!p->in_call) worker_answer_took(p->ask, ticks);
+    p->in_call = false;
+    if (last) everywhere__led(container_of(s, struct worker, shard), p->ask);
+}
+
+static void begin_plan(struct worker *w, struct everywhere *ask, void *arg)
+{
+    assert(worker_is_held(w));
+    struct question *q = arg;
+    const struct engine_answer answer = {
+        .question = buf_bytes(&q->text), .plan = q->plan, .plans = true};
+    q->part[w->index] = (struct asked_part){.ask = ask, .in_call = w->running != NULL};
+    engine_answer_begin(&w->shard, q->engine, answer, &q->running.killed, plan_slice_done,
+                        &q->part[w->index]);
+}
+
+static everywhere_join join_parts;
+
+static void begin_round(struct call *c, struct question *q)
+{
+    everywhere__ask_all(c, q->plan != NULL ? begin_plan : NULL, begin_part,
+                        q->engine->answers_borrowed, join_parts, q);
+}
+
+static void begin_first_round(struct call *c, struct question *q)
+{
+    if (q->plan != NULL) q->engine->plan_free(q->plan);
+    if (q->engine->plan_new != NULL)
+        q->plan = q->engine->plan_new(buf_bytes(&q->text), node.shards);
+    q->overtaken = false;
+    q->commits = commits;
+    begin_round(c, q);
 }
 
 static bool must_repeat(const struct question *q, const struct call *c)
@@ -137,17 +194,17 @@ static bool must_repeat(const struct question *q, const struct call *c)
            strcmp(q->engine->name, "search") == 0;
 }
 
-/* Runs the engine's join. If the shards' answers exceeded the memory budget, each is replaced by
- * an error. */
-static void run_join(struct question *q, struct call *c, const struct bytes *parts, uint32_t count)
+/* Runs the engine's join. If `error` is not NULL, it replaces each shard's answer. */
+static void run_join(struct question *q, struct call *c, const struct bytes *parts, uint32_t count,
+                     const char *error)
 {
     struct questions *all = part_state(worker_self(), questions);
     const struct question *outer = all->joining;
     struct bytes refusals[SHARDS_MAX];
-    for (uint32_t i = 0; q->too_large && i < count; i++)
-        refusals[i] = BYTES_LIT("-" ERR_BUDGET);
+    for (uint32_t i = 0; error != NULL && i < count; i++)
+        refusals[i] = bytes_of(error);
     all->joining = q;
-    q->join(c, q->arg, q->too_large ? refusals : parts, count);
+    q->join(c, q->arg, error != NULL ? refusals : parts, count);
     all->joining = outer;
 }
 
@@ -161,16 +218,23 @@ static void join_parts(struct call *c, void *arg, const struct bytes *parts, uin
     if (must_repeat(q, c)) {
         if (!q->repeated) repeating++;
         q->repeated = true;
-        q->overtaken = false;
-        q->commits = commits;
-        worker_ask_all(c, begin_part, join_parts, q);
+        begin_first_round(c, q);
         return;
     }
+    bool is_partial = q->plan != NULL && q->engine->plan_again(q->plan);
+    if (is_partial && !q->running.killed && !c->reply->muted) {
+        begin_round(c, q);
+        return;
+    }
+    if (q->plan != NULL) q->engine->plan_free(q->plan);
     if (q->repeated && --repeating == 0) releases++;
     *q->link = q->next;
     if (q->next != NULL) q->next->link = q->link;
     running_end(&q->running);
-    run_join(q, c, parts, count);
+    run_join(q, c, parts, count,
+             q->too_large ? "-" ERR_BUDGET
+             : is_partial ? "-" ERR_CANCELLED
+                          : NULL);
     buf_free(&q->text);
     if (q->foreign != NULL) mem_free(MEM_REPLY, q->foreign, SLOT_COUNT);
     mem_free(MEM_REPLY, q, question_bytes());
@@ -206,12 +270,11 @@ void dispatch_ask_engines(struct call *c, const struct engine *engine, struct by
                            .next = all->first,
                            .link = &all->first,
                            .conn = closed ? NULL : conn,
-                           .commits = commits,
                            .running.killed = closed};
     list_query(q, c);
     if (q->next != NULL) q->next->link = &q->next;
     all->first = q;
     buf_init(&q->text, MEM_REPLY);
     buf_add_bytes(&q->text, question);
-    worker_ask_all(c, begin_part, join_parts, q);
+    begin_first_round(c, q);
 }

@@ -90,6 +90,9 @@ struct everywhere {
     struct everywhere *next; /* Links the calls that wait for mailbox space. */
     everywhere_part *part;
     ask_begin *begin; /* Set instead of `part` by worker_ask() and worker_ask_all(). */
+    ask_begin *lead;  /* See everywhere__ask_all(). It is NULL once it has been called. */
+    bool borrows;
+    bool visits; /* The asker is running `begin` on a borrowed shard. Only its thread reads this. */
     uint32_t asker;
     everywhere_join *join;
     void *arg;
@@ -105,6 +108,12 @@ struct everywhere {
     struct open_call *call;
     struct buf out[SHARDS_MAX];
 };
+/* Like worker_ask_all(). `lead` is NULL, or runs first on the asking worker, which then calls
+ * everywhere__led() at once or later. With `borrows`, the asking thread runs `begin` for the
+ * shards that sleep. */
+void everywhere__ask_all(struct call *c, ask_begin *lead, ask_begin *begin, bool borrows,
+                         everywhere_join *join, void *arg);
+void everywhere__led(struct worker *w, struct everywhere *e);
 /* Collects the answers of several shards, to merge them into one reply. */
 struct merge {
     enum cmd_spread spread;

@@ -3,6 +3,7 @@
  * address. Each worker writes to its own output buffer, and the last answer runs the join on the
  * connection's worker. */
 #include "node/dispatch/backpressure.h"
+#include "node/dispatch/borrow.h"
 #include "node/dispatch/multishard_priv.h"
 
 /* Per-worker state for a join that asks all workers again; the last join then writes the reply.
@@ -11,6 +12,7 @@
 struct again {
     const struct everywhere *joins; /* The call whose join is running, or NULL. */
     bool asked;
+    bool borrowing; /* A call is being begun on borrowed shards, and no other may begin. */
     /* Follow-up calls that wait for mailbox space. `tail` is NULL until the first one. */
     struct everywhere *waits, **tail;
     /* The unanswered calls that the running command and the running join have started, or NULL. */
@@ -170,30 +172,91 @@ void worker_ask(struct call *call, uint32_t to, ask_begin *begin, everywhere_joi
     send_everywhere(w, to, e);
 }
 
+/* Returns true if the shard has answered at once. */
+static bool visit(struct worker *w, uint32_t shard, struct everywhere *e)
+{
+    assert(worker_is_self(w) && e->asker == w->index);
+    assert(w->peers[shard].outstanding == 0 && e->left > 1);
+    struct worker *owner = w->peers[shard].worker;
+    struct slab *own = borrow__enter(w, owner);
+    uint32_t left = e->left;
+    e->visits = true;
+    e->begin(owner, e, e->arg);
+    e->visits = false;
+    borrow__leave(w, owner, own);
+    if (e->left == left) { /* The answer will come as if a message had asked for it. */
+        w->peers[shard].outstanding++;
+        w->in_touch |= shard_bit(shard);
+    }
+    bool has_answered = e->left < left;
+    borrow__give_back(w);
+    return has_answered;
+}
+
+/* Returns the shards that need a message. Another borrower has a shard only for a moment, so it
+ * is tried again. Once a shard needs more than a slice, the rest do better on their own threads. */
+static uint64_t visit_sleeping(struct worker *w, struct everywhere *e, uint64_t shards)
+{
+    for (uint32_t tries = 0; tries < 3; tries++)
+        EACH_SHARD (s, shards) {
+            if (!borrow__take(w, s)) continue;
+            shards &= ~shard_bit(s);
+            if (!visit(w, s, e)) return shards;
+        }
+    return shards;
+}
+
 static void begin_everywhere(struct worker *w, struct everywhere *e)
 {
     assert(e->left == w->shard.count && e->count == e->left);
-    for (uint32_t s = 0; s < w->shard.count; s++)
-        if (s != w->index) send_everywhere(w, s, e);
+    struct again *a = part_state(w, again);
+    ask_begin *lead = e->lead;
+    if (lead != NULL) {
+        e->lead = NULL;
+        lead(w, e, e->arg);
+        return;
+    }
+    uint64_t others = shards_all() & ~shard_bit(w->index);
+    a->borrowing = e->borrows;
+    if (e->borrows) others = visit_sleeping(w, e, others);
+    a->borrowing = false;
+    EACH_SHARD (s, others)
+        send_everywhere(w, s, e);
     e->begin(w, e, e->arg);
 }
 
-void worker_ask_all(struct call *call, ask_begin *begin, everywhere_join *join, void *arg)
+void everywhere__led(struct worker *w, struct everywhere *e)
+{
+    assert(worker_is_held(w) && e->asker == w->index);
+    assert(e->left == e->count);
+    struct again *a = part_state(w, again);
+    if (a->waits == NULL) a->tail = &a->waits;
+    e->next = NULL;
+    *a->tail = e;
+    a->tail = &e->next;
+}
+
+void everywhere__ask_all(struct call *call, ask_begin *lead, ask_begin *begin, bool borrows,
+                         everywhere_join *join, void *arg)
 {
     struct conn *c = call_conn(call);
     struct worker *w = c->worker;
     struct everywhere *e = everywhere_parts(call, join, arg);
+    e->lead = lead;
     e->begin = begin;
+    e->borrows = borrows && w->shard.count > 1 && !e->in_exec;
     c->flags |= CONN_WAIT_ORDER;
     w->outstanding += w->shard.count;
-    struct again *a = part_state(w, again);
-    if (likely(a->joins == NULL)) {
+    const struct again *a = part_state(w, again);
+    if (a->joins == NULL && (lead != NULL || !e->borrows))
         begin_everywhere(w, e);
-        return;
-    }
-    if (a->waits == NULL) a->tail = &a->waits;
-    *a->tail = e;
-    a->tail = &e->next;
+    else
+        everywhere__led(w, e);
+}
+
+void worker_ask_all(struct call *call, ask_begin *begin, everywhere_join *join, void *arg)
+{
+    everywhere__ask_all(call, NULL, begin, false, join, arg);
 }
 
 static bool may_go_on(const struct worker *w)
@@ -202,14 +265,21 @@ static bool may_go_on(const struct worker *w)
     return unlikely(a->waits != NULL) && backpressure__has_all(w);
 }
 
-static void go_on(struct worker *w)
+/* Shards are borrowed only between two batches, where they can be given back at once. */
+static void begin_waiting(struct worker *w, bool may_borrow)
 {
     struct again *a = part_state(w, again);
-    while (may_go_on(w)) {
+    while (!a->borrowing && may_go_on(w) && (may_borrow || !a->waits->borrows)) {
         struct everywhere *e = a->waits;
         a->waits = e->next;
+        e->borrows = e->borrows && worker_is_self(w);
         begin_everywhere(w, e);
     }
+}
+
+static void go_on(struct worker *w)
+{
+    begin_waiting(w, true);
 }
 
 const struct worker_part again_part = {
@@ -247,6 +317,13 @@ void worker_answer(struct worker *w, struct everywhere *e)
         assert(w->outstanding > 0);
         w->outstanding--;
         everywhere__part_done(w, e);
+        return;
+    }
+    if (worker_is_self(node.workers[e->asker]) && e->visits) {
+        /* The asker's own part begins last, so this is not the last answer. */
+        assert(e->left > 1 && node.workers[e->asker]->outstanding > 1);
+        node.workers[e->asker]->outstanding--;
+        e->left--;
         return;
     }
     struct msg_answer a = {.conn_id = e->conn_id,
@@ -305,5 +382,5 @@ void everywhere__part_done(struct worker *w, struct everywhere *e)
     for (uint32_t i = 0; i < e->count; i++)
         buf_free(&e->out[i]);
     mem_free(MEM_REPLY, e, sizeof *e);
-    if (asked) go_on(w);
+    if (asked) begin_waiting(w, false);
 }

@@ -22,6 +22,7 @@ struct engine_host {
     struct engine_state *state;
     struct task work;
     bool listens;
+    atomic_bool roused;
 };
 
 struct answering;
@@ -30,6 +31,7 @@ struct engines {
     struct answering *asked, **asked_tail;
     struct task upkeep;       /* The task that gives each value in `queue` a slice in turn. */
     struct engine_link queue; /* Head of a circular list of values with pending work. */
+    atomic_bool roused;       /* Some host is. */
     uint32_t count;
     struct engine_host host[];
 };
@@ -302,6 +304,26 @@ void engine_wake(struct engine_host *h)
     task_wake(&h->shard->reactor.tasks, &h->work);
 }
 
+void engine_rouse(struct engine_host *h)
+{
+    if (atomic_exchange(&h->roused, true)) return;
+    h->shard->engines->roused = true;
+    reactor_wake(&h->shard->reactor);
+}
+
+bool engines_are_roused(const struct shard *s)
+{
+    return s->engines != NULL && s->engines->roused;
+}
+
+void engines_wake_roused(struct shard *s)
+{
+    if (likely(!engines_are_roused(s))) return;
+    s->engines->roused = false;
+    for (uint32_t i = 0; i < s->engines->count; i++)
+        if (atomic_exchange(&s->engines->host[i].roused, false)) engine_wake(&s->engines->host[i]);
+}
+
 int64_t engine_now_ms(const struct engine_host *h)
 {
     return reactor_now_ms(&h->shard->reactor);
@@ -479,21 +501,20 @@ static bool run_answers(struct task *t, uint32_t budget_us)
     return all->asked != NULL;
 }
 
-void engine_answer_begin(struct shard *s, const struct engine *engine, struct bytes question,
-                         const bool *hidden_slots, const _Atomic bool *cancelled, struct buf *out,
-                         engine_answered *done, void *ctx)
+void engine_answer_begin(struct shard *s, const struct engine *engine, struct engine_answer answer,
+                         const _Atomic bool *cancelled, engine_answered *done, void *ctx)
 {
-    struct answering first = {
-        .shard = s,
-        .host = find_host(s, engine),
-        .answer = {.question = question, .hidden_slots = hidden_slots, .out = out},
-        .cancelled = cancelled,
-        .done = done,
-        .ctx = ctx};
+    struct answering first = {.shard = s,
+                              .host = find_host(s, engine),
+                              .answer = answer,
+                              .cancelled = cancelled,
+                              .done = done,
+                              .ctx = ctx};
     assert(first.host != NULL);
     if (!answer_slice(&first, ANSWER_SLICE_US)) return;
     struct answering *a = mem_alloc(MEM_ENGINE, sizeof *a);
     *a = first;
+    a->answer.is_borrowed = false;
     push_answering(s->engines, a);
     task_wake(&s->reactor.tasks, &s->engines->answers);
 }

@@ -48,12 +48,16 @@ void engines_clear(struct shard *s);
 
 /* engine_answer_begin() computes this shard's part of an engine query, in slices. `done` is
  * called after each slice with its duration, either at once or from a later loop iteration. With
- * `last`, `out` is complete. `question`, `out` and `cancelled` must stay valid until then. Any
+ * `last`, `out` is complete. What `answer` points to, and `cancelled`, must stay valid until then. Any
  * thread may set `cancelled`. */
 typedef void engine_answered(struct shard *s, void *ctx, uint64_t ticks, bool last);
-void engine_answer_begin(struct shard *s, const struct engine *engine, struct bytes question,
-                         const bool *hidden_slots, const _Atomic bool *cancelled, struct buf *out,
-                         engine_answered *done, void *ctx);
+void engine_answer_begin(struct shard *s, const struct engine *engine, struct engine_answer answer,
+                         const _Atomic bool *cancelled, engine_answered *done, void *ctx);
+
+/* The shard's thread must not sleep while engines_are_roused(), and calls engines_wake_roused()
+ * in each loop iteration. */
+bool engines_are_roused(const struct shard *s);
+void engines_wake_roused(struct shard *s);
 
 /* The function by which engine_ask() reaches all shards. It is set once, before any shard runs. */
 typedef void engine_ask_all(struct call *c, const struct engine *engine, struct bytes question,

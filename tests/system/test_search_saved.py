@@ -12,7 +12,7 @@ from moonlib.server import start_moon
 from moonlib.together import until
 
 DOCS = 5000
-FIXTURE = Path(__file__).parents[1] / "fixtures/vector-graphs-v1/dump.rdb"
+FIXTURES = Path(__file__).parents[1] / "fixtures"
 
 
 def vector(seed):
@@ -39,8 +39,8 @@ def checkpoint(c):
     until(lambda: info(c, "persistence")["aof_rewrite_in_progress"] == "0" == info(c, "persistence")["aof_rewrite_scheduled"])
 
 
-@pytest.mark.parametrize("shards, least", [(2, DOCS - 200), (1, DOCS * 0.45), (4, 0)])
-def test_after_a_restart(tmp_path, shards, least):
+@pytest.mark.parametrize("shards", [2, 1, 5])
+def test_after_a_restart(tmp_path, shards):
     with start_moon(shards=2, folder=str(tmp_path), appendonly="yes") as node, node.client() as c:
         fill(c)
         checkpoint(c)
@@ -49,12 +49,12 @@ def test_after_a_restart(tmp_path, shards, least):
         for _ in ("at once", "with links"):
             assert nearest(c, [f"new{i}" for i in range(50)] + [*range(100, DOCS, 70)]) == [*range(50), *range(100, DOCS, 70)]
             assert not set(nearest(c, range(50, 100))) & set(range(50, 100))
-            until(lambda: restored(c) >= least)
+            until(lambda: restored(c) >= DOCS - 200)
             c.call("FT.COMPACT", "i")
 
 
 def test_with_a_full_sync():
-    with start_moon() as node, node.client() as c, start_moon() as other, other.client() as replica:
+    with start_moon(shards=2) as node, node.client() as c, start_moon(shards=3) as other, other.client() as replica:
         fill(c, 2500)
         replica.call("SET", "old", "data")
         follow(replica, node.port)
@@ -62,8 +62,9 @@ def test_with_a_full_sync():
         assert nearest(replica, range(0, 2500, 50)) == [*range(0, 2500, 50)]
 
 
-def test_a_dump_of_version_1(tmp_path):
-    shutil.copy(FIXTURE, tmp_path)
-    with start_moon(folder=str(tmp_path)) as node, node.client() as c:
+@pytest.mark.parametrize("version, shards", [(1, 1), (1, 3), (2, 1), (2, 3)])
+def test_an_old_dump(tmp_path, version, shards):
+    shutil.copy(FIXTURES / f"vector-graphs-v{version}/dump.rdb", tmp_path)
+    with start_moon(shards=shards, folder=str(tmp_path)) as node, node.client() as c:
         until(lambda: restored(c) == 2100)
         assert nearest(c, range(0, 2100, 50)) == [*range(0, 2100, 50)]

@@ -2,6 +2,7 @@
 #include <math.h>
 
 #include "engines/search/aggregate/rows.h"
+#include "engines/search/query/plan.h"
 #include "engines/search/text/words.h"
 
 struct making {
@@ -24,6 +25,7 @@ struct making {
     const struct value *bar; /* the last row that the sort has kept so far */
     bool matched;            /* all of them */
     struct paced paced;
+    bool is_borrowed; /* As in engine_answer. */
     struct buf *out, folded;
     struct buf why;
 };
@@ -220,7 +222,8 @@ static bool begin(struct making *m, const struct engine_answer *answer, uint64_t
     bool asker_can = m->asked.rest.at < m->asked.rest.end;
     /* A late load does not know the dialect, which decides how JSON is shown. */
     plan_loads(m, a->loads_late && asker_can && (!m->ix->def->on_json || a->find.dialect < 3));
-    m->ix->uses++;
+    m->ix->uses += !plan_repeats(answer->plan);
+    a->query.plan = answer->plan;
     a->query.hidden_slots = answer->hidden_slots;
     if (!match_open(m->e->host, m->ix, &a->query, counts, &m->match, &m->why)) return false;
     match_set_timeout(m->match, a->find.timeout_ms);
@@ -277,7 +280,7 @@ static void write_guarded(void *making)
 static bool run(struct making *m, paced_work *work, uint64_t items, uint64_t until)
 {
     if (paced_is_running(&m->paced) || items > LONG_ITEMS)
-        return paced_run(&m->paced, work, m, until);
+        return m->is_borrowed || paced_run(&m->paced, work, m, until);
     work(m);
     return false;
 }
@@ -329,6 +332,7 @@ bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budge
         return false;
     }
     m->out = a->out;
+    m->is_borrowed = a->is_borrowed;
     m->paced.cancelled = a->cancelled;
     bool more = make_some(m, until);
     if (more && (paced_is_running(&m->paced) || (!a->cancelled && !match_is_late(m->match))))

@@ -86,6 +86,7 @@ static void drop_index(struct engine_state *e, uint8_t db, struct bytes name)
         link = &(*link)->next;
     *link = ix->next;
     coverage_remove(&e->coverage, ix);
+    index_leave_graphs(ix);
     drop(e, ix);
 }
 
@@ -109,7 +110,9 @@ static bool has_same_prefixes(const struct definition *a, const struct definitio
 /* In the place of *link, or at the end. */
 static void enter(struct engine_state *e, struct index **link, struct definition *def)
 {
-    struct index *ix = index_new(e->host, def), *old = *link;
+    struct index *old = *link;
+    if (old != NULL) index_leave_graphs(old); /* Before its seats are taken again. */
+    struct index *ix = index_new(e->host, def, e);
     ix->next = old == NULL ? NULL : old->next;
     if (old != NULL) {
         ix->synonyms = old->synonyms;

@@ -1,27 +1,33 @@
-/* engines/search/index/graphs.c: the vector graphs of a shard in checkpoints, dumps and full syncs. Runs on the shard.
+/* engines/search/index/graphs.c: a shard's part in the vector graphs of its node: work that other shards give it, graphs that they
+ * have left, and links in checkpoints, dumps and full syncs. Runs on the shard.
  *
- * Their records (vector/saved.h) go out as WAL records before the keys. When they come in again they wait here, and nothing is
- * linked in their field, until it has as many vectors as it had, or gets no more. They are only ever a hint: without them, the
- * graph is built from the keys. */
+ * Each shard's records (vector/saved.h) go out as WAL records before its keys. When they come in again, on any shards, they wait
+ * in one list of the process. Nothing is linked in their field until it has as many vectors as it had, or gets no more. They are
+ * only ever a hint: without them, the graph is built from the keys. */
+#include <pthread.h>
+
 #include "engines/search/search.h"
 #include "engines/search/units.h"
 #include "engines/search/vector/saved.h"
+#include "engines/search/vector/team.h"
 #include "shard/base/num.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/shard.h"
 
 #define NODES_AT_ONCE 256u
 #define TICK_MS 500
-#define IDLE_TICKS 2u /* without a new vector: no more will come */
-#define PATIENT_TICKS                                                                              \
-    600u /* for the first one: a replica may stage a whole snapshot before its indexes see it */
+#define IDLE_MS 1000 /* without a new vector: no more will come */
+/* The same for the first one: a replica may stage a whole snapshot before its indexes see it. */
+#define PATIENT_MS 300000
+#define ABANDONED_TICKS 3u
+#define PIECE_VERSION 2
 
 enum { ARG_NUMBER, ARG_INDEX, ARG_FIELD, ARG_PIECE, ARG_RECORDS, ARGS };
 
 struct __attribute__((packed)) piece {
     uint64_t source; /* the same in all pieces of one graph */
-    uint32_t number, vectors;
-    uint8_t metric, is_last;
+    uint32_t linked, vectors;
+    uint8_t metric, version; /* Version 1 has 0 or 1 here, and another number in `linked`. */
 };
 
 /* ---- saving */
@@ -33,14 +39,13 @@ static struct bytes name_of(void *store, uint32_t first)
 
 void graphs_freeze(struct engine_state *e, bool on)
 {
-    e->graphs.source = (uint64_t)engine_now_ms(e->host) << 16 | engine_shard(e->host)->index;
     e->graphs.saved = NULL;
     for (struct index *ix = e->indexes; ix != NULL; ix = ix->next)
         for (uint32_t i = 0; i < ix->def->fields_count; i++) {
             union store *s = &ix->stores[i];
             if (ix->def->fields[i].kind != FIELD_VECTOR) continue;
             s->frozen_count =
-                on && vectors_have_graph(s->vectors) ? (uint32_t)vectors_count(s->vectors) : 0;
+                on && vectors_have_graph(s->vectors) ? (uint32_t)vectors_team_count(s->vectors) : 0;
         }
 }
 
@@ -53,7 +58,7 @@ static union store *next_frozen(const struct engine_state *e)
     return NULL;
 }
 
-/* All pieces are about the slot of one document, which takes them to one shard. False: there is no document. */
+/* All pieces of a shard are about the slot of one document, which takes them to one shard. False: there is no document. */
 static bool begin_graph(struct graphs *g, union store *s)
 {
     const struct docs *docs = &s->owner->docs;
@@ -63,7 +68,7 @@ static bool begin_graph(struct graphs *g, union store *s)
             if (docs_at(docs, base + i) == NULL) continue;
             g->saved = s;
             g->slot = docs_at(docs, base + i)->slot;
-            g->cursor = g->pieces = 0;
+            g->cursor = 0;
             return true;
         }
     s->frozen_count = 0;
@@ -79,8 +84,8 @@ bool graphs_save(struct engine_state *e, engine_put *put, void *to)
     const struct field *f = &def->fields[s - s->owner->stores];
     struct buf records = {.tag = MEM_ENGINE};
     bool more = vectors_save(s->vectors, &g->cursor, NODES_AT_ONCE, name_of, &records);
-    const struct piece piece = {g->source, g->pieces++, s->frozen_count, (uint8_t)f->vector.metric,
-                                !more};
+    const struct piece piece = {vectors_team_id(s->vectors), vectors_linked(s->vectors),
+                                s->frozen_count, (uint8_t)f->vector.metric, PIECE_VERSION};
     /* By its number 0, a version that does not know this record takes it for a change that it has seen, and passes it over. */
     const struct bytes args[ARGS] = {BYTES_LIT("0"), def->name, f->name,
                                      bytes_view(&piece, sizeof piece), buf_bytes(&records)};
@@ -95,12 +100,29 @@ bool graphs_save(struct engine_state *e, engine_put *put, void *to)
 
 struct waiting_graph {
     struct waiting_graph *next;
+    const struct shard_shared *node;
     uint8_t db;
     struct buf index, field, records;
     struct piece last;
-    uint64_t vectors; /* of its field at the last tick */
-    uint32_t idle_ticks;
+    uint64_t vectors; /* Of its field, at this time: */
+    int64_t change_ms;
 };
+
+/* This lock is taken before those of graphs. */
+static pthread_mutex_t waiting_lock = PTHREAD_MUTEX_INITIALIZER;
+static struct waiting_graph *waiting;
+static uint64_t stops; /* How many have left the list. */
+static _Atomic uint32_t waiting_count;
+
+static bool is_of_node(const struct engine_state *e, const struct waiting_graph *w)
+{
+    return w->node == engine_shard(e->host)->shared;
+}
+
+static int64_t now_ms(const struct engine_state *e)
+{
+    return (int64_t)reactor_mono_ms(&engine_shard(e->host)->reactor);
+}
 
 /* NULL: there is no such field, or not yet. */
 static union store *store_of(const struct engine_state *e, const struct waiting_graph *w)
@@ -114,98 +136,163 @@ static union store *store_of(const struct engine_state *e, const struct waiting_
 static uint32_t doc_of(void *store, struct bytes name)
 {
     const struct index *ix = ((const union store *)store)->owner;
+    const struct shard *s = engine_shard(ix->host);
+    if (slot_shard(slot_of_key(name), s->count) != s->index) return UINT32_MAX;
     struct db_key key = db_key(ix->def->db, name);
     const struct doc *doc = docs_find(&ix->docs, &key);
     return doc != NULL ? doc->first : UINT32_MAX;
 }
 
-/* Hands it to its field, if it is whole. */
-static void stop_waiting(struct engine_state *e, struct waiting_graph **link)
+static void stop_waiting(struct waiting_graph **link)
 {
     struct waiting_graph *w = *link;
-    union store *s = store_of(e, w);
-    if (!w->last.is_last) w->records.len = 0;
-    if (s != NULL) {
-        vectors_restore(s->vectors, &w->records, doc_of);
-        search_give_work(e, s->owner);
-    }
     *link = w->next;
+    waiting_count--;
+    stops++;
     buf_free(&w->index);
     buf_free(&w->field);
     buf_free(&w->records);
     mem_free(MEM_ENGINE, w, sizeof *w);
 }
 
-void graphs_work(struct engine_state *e)
+/* Returns true if the wait is over. The records have then gone to their field, if it can use them. */
+static bool hand_over(struct engine_state *e, struct waiting_graph *w)
 {
-    for (struct waiting_graph **link = &e->graphs.waiting; *link != NULL;) {
-        const struct waiting_graph *w = *link;
-        const union store *s = store_of(e, w);
-        uint64_t count = s != NULL ? vectors_count(s->vectors) : 0;
-        bool has_all = w->last.is_last && count >= w->last.vectors && s != NULL && !s->owner->scans;
-        if (s != NULL) vectors_hold(s->vectors, true);
-        if (has_all || (s != NULL && vectors_have_graph(s->vectors)) ||
-            w->idle_ticks >= (count > 0 ? IDLE_TICKS : PATIENT_TICKS))
-            stop_waiting(e, link);
-        else
-            link = &(*link)->next;
-    }
+    const union store *s = store_of(e, w);
+    uint64_t count = s != NULL ? vectors_team_count(s->vectors) : w->vectors;
+    if (count != w->vectors || (s != NULL && s->owner->scans)) w->change_ms = now_ms(e);
+    w->vectors = count;
+    bool is_late = now_ms(e) - w->change_ms >= (count > 0 ? IDLE_MS : PATIENT_MS);
+    if (s == NULL || !vectors_team_is_whole(s->vectors))
+        return now_ms(e) - w->change_ms >= PATIENT_MS;
+    if (!is_late && count < w->last.vectors && !vectors_have_graph(s->vectors)) return false;
+    uint32_t linked = w->last.version == PIECE_VERSION ? w->last.linked : 0;
+    vectors_restore(s->vectors, &w->records, linked, doc_of);
+    return true;
 }
 
+static void release_holds(struct engine_state *e)
+{
+    for (struct index *ix = e->indexes; ix != NULL; ix = ix->next)
+        for (uint32_t i = 0; i < ix->def->fields_count; i++)
+            if (ix->def->fields[i].kind == FIELD_VECTOR) {
+                vectors_hold(ix->stores[i].vectors, false);
+                search_give_work(e, ix);
+            }
+}
+
+/* Returns true while records wait. */
+static bool look_at_waiting(struct engine_state *e)
+{
+    uint32_t held = 0;
+    pthread_mutex_lock(&waiting_lock);
+    for (struct waiting_graph **link = &waiting; *link != NULL;)
+        if (is_of_node(e, *link) && hand_over(e, *link)) {
+            stop_waiting(link);
+        } else {
+            held += is_of_node(e, *link);
+            link = &(*link)->next;
+        }
+    if (e->graphs.stops_seen != stops) release_holds(e);
+    e->graphs.stops_seen = stops;
+    for (const struct waiting_graph *w = waiting; w != NULL; w = w->next) {
+        const union store *s = is_of_node(e, w) ? store_of(e, w) : NULL;
+        if (s != NULL) vectors_hold(s->vectors, true);
+    }
+    pthread_mutex_unlock(&waiting_lock);
+    return held > 0;
+}
+
+/* ---- what other shards do to a graph */
+
+static void arm_tick(struct engine_state *e);
+
+/* A shard leaves a graph when its index is dropped or starts anew, which the other shards do at about the same time. If this one
+ * has not, it reads its documents again and so joins their new graph. */
 static void on_tick(struct timer *t)
 {
     struct engine_state *e = container_of(t, struct engine_state, graphs.tick);
-    for (struct waiting_graph *w = e->graphs.waiting; w != NULL; w = w->next) {
-        const union store *s = store_of(e, w);
-        uint64_t count = s != NULL ? vectors_count(s->vectors) : 0;
-        w->idle_ticks =
-            count == w->vectors && (s == NULL || !s->owner->scans) ? w->idle_ticks + 1 : 0;
-        w->vectors = count;
+    for (struct index **link = &e->indexes; *link != NULL; link = &(*link)->next) {
+        if (!index_is_abandoned(*link)) continue;
+        if (++(*link)->abandoned_ticks < ABANDONED_TICKS)
+            arm_tick(e);
+        else
+            catalog_restart(e, link);
     }
     engine_wake(e->host);
-    if (e->graphs.waiting != NULL) reactor_arm(&engine_shard(e->host)->reactor, t, TICK_MS);
 }
 
-static struct waiting_graph *waiting_new(struct engine_state *e, const struct engine_unit *u)
+static void arm_tick(struct engine_state *e)
 {
-    struct waiting_graph *w = mem_alloc(MEM_ENGINE, sizeof *w);
-    *w = (struct waiting_graph){.next = e->graphs.waiting, .db = u->db};
-    w->index = w->field = w->records = (struct buf){.tag = MEM_ENGINE};
-    buf_add_bytes(&w->index, u->args[ARG_INDEX]);
-    buf_add_bytes(&w->field, u->args[ARG_FIELD]);
     e->graphs.tick.fire = on_tick;
     if (!timer_armed(&e->graphs.tick))
         reactor_arm(&engine_shard(e->host)->reactor, &e->graphs.tick, TICK_MS);
-    return e->graphs.waiting = w;
 }
 
-/* With fewer shards than before, several graphs of a field come here: the first one is taken. */
+void graphs_work(struct engine_state *e)
+{
+    if (e->is_roused && atomic_exchange(&e->is_roused, false))
+        for (struct index *ix = e->indexes; ix != NULL; ix = ix->next) {
+            if (!ix->is_roused || !atomic_exchange(&ix->is_roused, false)) continue;
+            if (index_is_abandoned(ix)) arm_tick(e);
+            search_give_work(e, ix);
+        }
+    if (waiting_count > 0 || e->graphs.holds) e->graphs.holds = look_at_waiting(e);
+    if (e->graphs.holds) arm_tick(e);
+}
+
+/* ---- records that come in */
+
+static struct waiting_graph *waiting_for(const struct engine_state *e, const struct engine_unit *u,
+                                         const struct piece *piece)
+{
+    struct waiting_graph *w = waiting;
+    while (w != NULL && !(is_of_node(e, w) && w->db == u->db &&
+                          bytes_equal(buf_bytes(&w->index), u->args[ARG_INDEX]) &&
+                          bytes_equal(buf_bytes(&w->field), u->args[ARG_FIELD])))
+        w = w->next;
+    if (w != NULL) return w;
+    w = mem_alloc(MEM_ENGINE, sizeof *w);
+    *w = (struct waiting_graph){
+        .next = waiting, .node = engine_shard(e->host)->shared, .db = u->db, .last = *piece};
+    w->index = w->field = w->records = (struct buf){.tag = MEM_ENGINE};
+    buf_add_bytes(&w->index, u->args[ARG_INDEX]);
+    buf_add_bytes(&w->field, u->args[ARG_FIELD]);
+    waiting_count++;
+    return waiting = w;
+}
+
+/* Of several graphs of one field, as version 1 has them, the first one is taken. */
 void graphs_apply(struct engine_state *e, const struct engine_unit *u)
 {
     struct piece piece;
-    struct waiting_graph *w = e->graphs.waiting;
     if (u->argc != ARGS || u->args[ARG_PIECE].len != sizeof piece) return;
     memcpy(&piece, u->args[ARG_PIECE].data, sizeof piece);
-    while (w != NULL && !(w->db == u->db && bytes_equal(buf_bytes(&w->index), u->args[ARG_INDEX]) &&
-                          bytes_equal(buf_bytes(&w->field), u->args[ARG_FIELD])))
-        w = w->next;
-    if (w == NULL ? piece.number != 0
-                  : piece.source != w->last.source || piece.number != w->last.number + 1)
-        return;
-    if (w == NULL) w = waiting_new(e, u);
-    w->last = piece;
-    w->idle_ticks = 0;
-    buf_add_bytes(&w->records, u->args[ARG_RECORDS]);
-    graphs_work(e);
+    if (piece.version > PIECE_VERSION) return;
+    pthread_mutex_lock(&waiting_lock);
+    struct waiting_graph *w = waiting_for(e, u, &piece);
+    if (piece.source == w->last.source) {
+        w->change_ms = now_ms(e);
+        buf_add_bytes(&w->records, u->args[ARG_RECORDS]);
+    }
+    pthread_mutex_unlock(&waiting_lock);
     engine_wake(e->host);
 }
 
 void graphs_forget(struct engine_state *e)
 {
-    while (e->graphs.waiting != NULL) {
-        e->graphs.waiting->last.is_last = false;
-        stop_waiting(e, &e->graphs.waiting);
-    }
+    pthread_mutex_lock(&waiting_lock);
+    for (struct waiting_graph **link = &waiting; *link != NULL;)
+        if (is_of_node(e, *link))
+            stop_waiting(link);
+        else
+            link = &(*link)->next;
+    pthread_mutex_unlock(&waiting_lock);
+}
+
+void graphs_close(struct engine_state *e)
+{
+    graphs_forget(e);
     if (timer_armed(&e->graphs.tick))
         timer_cancel(engine_shard(e->host)->reactor.timers, &e->graphs.tick);
 }

@@ -6,6 +6,7 @@
 #include "engines/search/index/several.h"
 #include "engines/search/text/words.h"
 #include "engines/search/vector/inspect.h"
+#include "engines/search/vector/team.h"
 #include "shard/ds/geo.h"
 #include "shard/exec/engines.h"
 
@@ -111,6 +112,38 @@ static void make_text(struct index *ix)
     ix->text = text_new(&o);
 }
 
+static void rouse(void *store)
+{
+    struct index *ix = ((const union store *)store)->owner;
+    ix->is_roused = true;
+    ix->engine->is_roused = true;
+    engine_rouse(ix->host);
+}
+
+/* The name is the same on all shards of one node, and differs whenever the codes or links would. */
+static struct vectors *join_graph(struct index *ix, uint32_t field, struct vector_opts *o)
+{
+    const struct shard *s = engine_shard(ix->host);
+    const uint64_t facts[] = {(uintptr_t)s->shared,
+                              ix->def->db,
+                              ix->def->version,
+                              field,
+                              o->dim,
+                              o->metric,
+                              o->type,
+                              o->bits,
+                              o->flat,
+                              o->m,
+                              o->seed};
+    struct buf name = {.tag = MEM_ENGINE};
+    buf_add(&name, facts, sizeof facts);
+    buf_add_bytes(&name, ix->def->name);
+    o->wake = rouse;
+    struct vectors *v = vectors_join(o, buf_bytes(&name), s->index, s->count);
+    buf_free(&name);
+    return v;
+}
+
 static void make_stores(struct index *ix)
 {
     const struct definition *d = ix->def;
@@ -132,16 +165,18 @@ static void make_stores(struct index *ix)
         opts.ctx = &ix->stores[i];
         opts.samples_recall = true;
         ix->stores[i].owner = ix;
-        ix->stores[i].vectors = vectors_new(&opts);
+        ix->stores[i].vectors = ix->engine != NULL ? join_graph(ix, i, &opts) : vectors_new(&opts);
         ix->docs.keeps_first = true;
     }
     make_text(ix);
 }
 
-struct index *index_new(const struct engine_host *host, struct definition *def)
+struct index *index_new(struct engine_host *host, struct definition *def,
+                        struct engine_state *engine)
 {
     struct index *ix = mem_zalloc(MEM_ENGINE, sizeof *ix);
     ix->host = host;
+    ix->engine = engine;
     ix->def = def;
     buf_init(&ix->error, MEM_ENGINE);
     buf_init(&ix->error_key, MEM_ENGINE);
@@ -149,6 +184,31 @@ struct index *index_new(const struct engine_host *host, struct definition *def)
     make_stores(ix);
     if (ix->text != NULL) text_use_synonyms(ix->text, &ix->synonyms);
     return ix;
+}
+
+void index_leave_graphs(struct index *ix)
+{
+    for (uint32_t i = 0; i < ix->def->fields_count; i++)
+        if (ix->def->fields[i].kind == FIELD_VECTOR) vectors_leave(ix->stores[i].vectors);
+}
+
+bool index_is_abandoned(const struct index *ix)
+{
+    for (uint32_t i = 0; i < ix->def->fields_count; i++)
+        if (ix->def->fields[i].kind == FIELD_VECTOR &&
+            vectors_team_is_closed(ix->stores[i].vectors))
+            return true;
+    return false;
+}
+
+void index_end_reading(struct engine_host *host, struct index *ix, struct reading *r)
+{
+    struct reading **link = &ix->readings;
+    while (*link != r)
+        link = &(*link)->next;
+    *link = r->next;
+    docset_free(&r->told);
+    if (ix->dropped) engine_wake(host); /* it waits to be freed */
 }
 
 /* True: call again. */

@@ -10,6 +10,7 @@
 #include "engines/search/text/synonyms.h"
 
 struct engine_host;
+struct engine_state;
 
 union store { /* of a field that is not TEXT; by its kind */
     struct {
@@ -22,7 +23,7 @@ union store { /* of a field that is not TEXT; by its kind */
         struct vectors *vectors;
         struct index *owner;     /* so that the store alone says whose vectors they are */
         struct several *several; /* several.h; NULL: no document has had more than one */
-        uint32_t frozen_count;   /* graphs.c: its vectors when saving began; 0: it is saved */
+        uint32_t frozen_count; /* graphs.c: the graph's vectors when saving began; 0: it is saved */
     };
     struct sparse *sparse;
     struct shapes *shapes;
@@ -48,7 +49,8 @@ struct failures {
 
 struct index {
     struct index *next;
-    const struct engine_host *host;
+    struct engine_host *host;
+    struct engine_state *engine; /* NULL for a view's. */
     struct definition *def;
     struct docs docs;
     union store *stores;      /* by field */
@@ -70,6 +72,8 @@ struct index {
     /* It is in the engine's list of indexes that may have work to do. */
     bool is_busy;
     struct index *next_busy;
+    _Atomic bool is_roused; /* Another shard has given its vectors work. */
+    uint32_t abandoned_ticks;
     /* Its share of the engine's figures for INFO. */
     uint64_t counted_docs, counted_bytes;
     bool loads; /* a change comes from a scan or a replay, and does not wait for links */
@@ -87,8 +91,15 @@ void values_room(struct values *v, uint32_t fields);
 void values_free(struct values *v);
 void values_read(struct values *v, const struct definition *def, const struct record *r);
 
-/* Takes the definition. The index has no documents yet. */
-struct index *index_new(const struct engine_host *host, struct definition *def);
+/* Takes the definition. The index has no documents yet. With an engine, the vectors of each field join those of the other shards in
+ * one graph. Without, they have graphs of their own. */
+struct index *index_new(struct engine_host *host, struct definition *def,
+                        struct engine_state *engine);
+/* It takes no more changes: its graphs are closed. */
+void index_leave_graphs(struct index *ix);
+/* True if another shard has left one of its graphs. Its vectors are then found only by scanning. */
+bool index_is_abandoned(const struct index *ix);
+void index_end_reading(struct engine_host *host, struct index *ix, struct reading *r);
 /* argv: the name of a group, then words. */
 void index_add_synonyms(struct index *ix, const struct bytes *argv, uint32_t argc);
 /* Frees a part of one that nobody reads; true: there is more. */

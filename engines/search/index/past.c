@@ -139,7 +139,7 @@ static struct view *view_new(struct engine_state *e, const struct index *live, i
     *v = (struct view){.next = e->views,
                        .engine = e,
                        .live = live,
-                       .index = index_new(e->host, definition_copy(live->def)),
+                       .index = index_new(e->host, definition_copy(live->def), NULL),
                        .at_ms = at_ms,
                        .oldest_ms = at_ms,
                        .watch = temporal_watch_past(shard_of(e), at_ms),

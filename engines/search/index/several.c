@@ -177,6 +177,7 @@ static bool ask_further(struct field_search *f, uint32_t k)
     struct vector_query q = f->query;
     q.k = k;
     q.blob_of = further_vector;
+    q.plan = NULL;
     if (q.only != NULL) translate_filter(f, &q);
     vector_search_free(f->search);
     f->search = NULL;

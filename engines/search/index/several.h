@@ -1,6 +1,6 @@
 /* engines/search/index/several.h: documents with several vectors in one field, as JSON can have them. The first lies in the store of
  * the field. The others lie in a second store under numbers of their own, and a search asks both and keeps the nearest vector of
- * each document. Checkpoints save no links of the second store. */
+ * each document. The second store has a graph of its own on each shard, and checkpoints save no links of it. */
 #ifndef MOON_SEARCH_INDEX_SEVERAL_H
 #define MOON_SEARCH_INDEX_SEVERAL_H
 

@@ -3,6 +3,7 @@
 
 #include "engines/search/index/past.h"
 #include "engines/search/query/find.h"
+#include "engines/search/query/plan.h"
 #include "engines/search/text/words.h"
 #include "shard/exec/engines.h"
 #include "shard/types/hash.h"
@@ -209,6 +210,7 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     w->query.knn.k = read_u32(&w->asked.rest);
     w->query.key_prefix = read_bytes(&w->asked.rest);
     w->query.hidden_slots = a->hidden_slots;
+    w->query.plan = a->plan;
     if (!match_open(e->host, f->ix, &w->query, counts, &f->match, &w->why)) return false;
     match_set_timeout(f->match, w->find.timeout_ms);
     /* Of the nearest all are needed: those of other shards may be nearer. */
@@ -223,7 +225,7 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     if (order.by == BY_NUMBER && f->sorting.field != NULL)
         match_want_first(f->match, f->sorting.field, order.descending, keep);
     if (keep == 0) match_skip_up_to(f->match, INFINITY);
-    f->ix->uses++;
+    f->ix->uses += !plan_repeats(a->plan);
     return true;
 }
 
@@ -244,7 +246,7 @@ static void write_found(void *finding)
 }
 
 /* True: call again. */
-static bool find_some(struct finding *f, uint64_t until)
+static bool find_some(struct finding *f, bool may_pace, uint64_t until)
 {
     if (!f->matched &&
         (paced_is_running(&f->paced) || (f->hits.prunes_later && hits_are_many(&f->hits)))) {
@@ -254,7 +256,7 @@ static bool find_some(struct finding *f, uint64_t until)
     f->matched = f->matched || !match_step(f->match, until, on_match, f);
     if (!f->matched) return true;
     if (paced_is_running(&f->paced) || f->hits.count > LONG_ITEMS)
-        return paced_run(&f->paced, write_found, f, until);
+        return !may_pace || paced_run(&f->paced, write_found, f, until);
     write_found(f);
     return false;
 }
@@ -290,7 +292,7 @@ bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budge
         }
     }
     f->out = a->out;
-    bool more = find_some(f, until);
+    bool more = find_some(f, !a->is_borrowed, until);
     if (more && (paced_is_running(&f->paced) || (!a->cancelled && !match_is_late(f->match))))
         return true;
     if (more) buf_addf(&f->w.why, "%s", a->cancelled ? ERR_CANCELLED : match_why_late(f->match));

@@ -9,6 +9,7 @@
 #include "engines/search/index/past.h"
 #include "engines/search/index/several.h"
 #include "engines/search/query/find.h"
+#include "engines/search/query/plan.h"
 #include "engines/search/vector/blob.h"
 #include "shard/types/hash.h"
 
@@ -41,11 +42,10 @@ struct match {
     struct near *nears, *near; /* all; the one that is searched */
     uint32_t knn_field;
     struct field_search *search;
-    uint32_t searched;  /* its field */
-    uint64_t *only;     /* KNN: who matched, by first numbers */
-    float *only_scores; /* and how well; NULL: nobody asks */
-    uint32_t only_docs;
-    uint64_t only_count;
+    uint32_t searched; /* its field */
+    struct knn_filter filter;
+    bool has_filtered;           /* An earlier round has made the filter. */
+    float *only_scores;          /* how well they matched; NULL: nobody asks */
     const struct sparse *sparse; /* KNN of such a field: scored window by window */
     uint32_t next;               /* the window to go on with */
     uint32_t word;               /* of reading.found, told up to here; WINDOW_WORDS: all */
@@ -532,18 +532,18 @@ static void keep_for_nearest(struct match *m, uint32_t at, uint64_t bits)
 {
     const struct reading *r = &m->reading;
     uint32_t number = r->base + at;
-    if (m->only_scores == NULL && number + 64 <= m->only_docs) {
+    if (m->only_scores == NULL && number + 64 <= m->filter.docs) {
         uint64_t unmoved = bits & ~docs_moved(&m->ix->docs, number);
-        m->only[number / 64] |= unmoved;
-        m->only_count += (uint64_t)__builtin_popcountll(unmoved);
+        m->filter.only[number / 64] |= unmoved;
+        m->filter.count += (uint64_t)__builtin_popcountll(unmoved);
         bits &= ~unmoved;
     }
     for (; bits != 0; bits &= bits - 1) {
         uint32_t b = (uint32_t)__builtin_ctzll(bits);
         const struct doc *doc = docs_at(&m->ix->docs, number + b);
-        if (doc->first >= m->only_docs) continue; /* it came later */
-        m->only[doc->first / 64] |= UINT64_C(1) << doc->first % 64;
-        m->only_count++;
+        if (doc->first >= m->filter.docs) continue; /* it came later */
+        m->filter.only[doc->first / 64] |= UINT64_C(1) << doc->first % 64;
+        m->filter.count++;
         if (m->only_scores != NULL) m->only_scores[doc->first] = (float)r->scores[at + b];
     }
 }
@@ -579,7 +579,7 @@ static bool tell_window(struct match *m, const struct visit *v, uint64_t until)
         uint64_t bits = live == NULL ? 0 : r->found[i] & live[i];
         r->told_below = r->base + m->word * 64;
         if (bits == 0) continue;
-        if (m->only != NULL)
+        if (m->filter.only != NULL)
             keep_for_nearest(m, i * 64, bits);
         else
             told += tell_some(m, v, i * 64, bits);
@@ -681,8 +681,7 @@ static bool do_nears(struct match *m, uint64_t until)
 {
     for (; m->near != NULL; m->near = m->near->next) {
         if (m->search == NULL) {
-            struct vector_query q = {.blob = m->near->node->blob,
-                                     .radius = (float)m->near->node->radius};
+            struct vector_query q = plan_near_query(m->q->plan, m->near->node);
             begin_search(m, m->near->field, &q);
         }
         if (m->search == NULL) continue;
@@ -697,16 +696,13 @@ static bool do_nears(struct match *m, uint64_t until)
 
 static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
 {
-    const struct knn *knn = &m->q->knn;
-    if (m->only != NULL && m->only_count == 0) return false;
     if (m->search == NULL) {
-        struct vector_query q = {.blob = knn->blob,
-                                 .k = knn->k,
-                                 .ef = knn->ef,
-                                 .only = m->only,
-                                 .docs_max = m->only_docs,
-                                 .only_count = m->only_count};
-        if (q.ef == 0) q.ef = m->ix->def->fields[m->knn_field].vector.ef;
+        struct vector_query q = plan_knn_query(m->q->plan, m->ix, m->knn_field, &m->q->knn);
+        q.only = m->filter.only;
+        q.docs_max = m->filter.docs;
+        q.only_count = m->filter.count;
+        if (plan_waits_for_filters(m->q->plan, m->ix->stores[m->knn_field].vectors, &q))
+            return false;
         begin_search(m, m->knn_field, &q);
     }
     if (m->search == NULL) return false;
@@ -917,10 +913,11 @@ static bool open_nearest(struct match *m, struct buf *why)
     if (m->q->root->kind == NODE_ALL && !filters_keys(m->q) &&
         !docs_may_have_expired(&m->ix->docs, index_time_ms(m->host, m->ix)))
         return true;
-    m->only_docs = m->ix->docs.end;
-    m->only = mem_zalloc(MEM_EXEC, (m->only_docs / 64 + 1) * sizeof *m->only);
+    m->has_filtered = !m->has_scores && m->nears == NULL &&
+                      plan_take_filter(m->q->plan, m->ix->stores[m->knn_field].vectors, &m->filter);
+    if (!m->has_filtered) knn_filter_init(&m->filter, m->ix->docs.end);
     if (m->has_scores)
-        m->only_scores = mem_zalloc(MEM_EXEC, (m->only_docs + 1) * sizeof *m->only_scores);
+        m->only_scores = mem_zalloc(MEM_EXEC, (m->filter.docs + 1) * sizeof *m->only_scores);
     return true;
 }
 
@@ -940,6 +937,7 @@ bool match_open(struct engine_host *host, struct index *ix, struct query *q, str
     m->reading.next = ix->readings;
     ix->readings = &m->reading;
     read_counts(m, counts);
+    if (q->plan != NULL) (void)plan_number_nears(q->root, 0);
     if (!open_node(m, q->root, why) || !open_nearest(m, why)) {
         match_close(m);
         return false;
@@ -956,18 +954,15 @@ void match_close(struct match *m)
 {
     close_node(m->q->root);
     if (m->search != NULL) field_search_free(m->search);
-    if (m->only != NULL) mem_free(MEM_EXEC, m->only, (m->only_docs / 64 + 1) * sizeof *m->only);
     if (m->only_scores != NULL)
-        mem_free(MEM_EXEC, m->only_scores, (m->only_docs + 1) * sizeof *m->only_scores);
+        mem_free(MEM_EXEC, m->only_scores, (m->filter.docs + 1) * sizeof *m->only_scores);
+    if (m->stage == OVER && m->q->knn.k > 0 && m->sparse == NULL)
+        plan_give_filter(m->q->plan, m->ix->stores[m->knn_field].vectors, &m->filter);
+    knn_filter_free(&m->filter);
     arena_free(&m->arena);
-    struct reading **link = &m->ix->readings;
-    while (*link != &m->reading)
-        link = &(*link)->next;
-    *link = m->reading.next;
-    docset_free(&m->reading.told);
+    index_end_reading(m->host, m->ix, &m->reading);
     if (m->reading.scores != NULL)
         mem_free(MEM_EXEC, m->reading.scores, WINDOW_DOCS * sizeof *m->reading.scores);
-    if (m->ix->dropped) engine_wake(m->host); /* it waits to be freed */
     mem_free(MEM_EXEC, m, sizeof *m);
 }
 
@@ -997,7 +992,7 @@ bool match_step(struct match *m, uint64_t until, match_each *each, void *ctx)
     bool dense = m->q->knn.k > 0 && m->sparse == NULL;
     if (m->stage == IN_NEARS) {
         if (do_nears(m, until)) return true;
-        m->stage = dense && m->only == NULL ? IN_NEAREST : IN_WINDOWS;
+        m->stage = dense && (m->filter.only == NULL || m->has_filtered) ? IN_NEAREST : IN_WINDOWS;
     }
     if (m->stage == IN_WINDOWS) {
         if (do_windows(m, &v, until)) return true;

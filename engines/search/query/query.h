@@ -49,7 +49,7 @@ struct node {
     int32_t slop; /* of the words of an AND; -1: any */
     bool has_slop, in_order;
     uint32_t yield;  /* score_as is the yield-th name of a distance, from 1 on */
-    uint32_t number; /* WORD: which one it is, from 0 on */
+    uint32_t number; /* WORD, NEAR: which one of its kind it is, from 0 on */
     /* Of whoever runs the query (match.c): */
     struct part *part;
     struct near *near;
@@ -69,6 +69,7 @@ struct query {
     size_t knn_at;            /* where =>[KNN begins in the text, or the text ends */
     struct bytes key_prefix;  /* only keys that begin so match */
     const bool *hidden_slots; /* NULL, or by slot: its keys do not match */
+    struct plan *plan;        /* plan.h; may be NULL */
     uint32_t words;           /* nodes of that kind */
     enum text_scoring scoring;
     bool keeps_stop_words; /* and so finds nothing for them */

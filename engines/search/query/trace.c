@@ -1,11 +1,12 @@
-/* engines/search/query/trace.c: FT.TRACE. Each shard has a graph of its own, so each writes its part of the reply on its thread,
- * and the connection's worker puts the parts into one array.
+/* engines/search/query/trace.c: FT.TRACE. In a first round all shards finish reading their keys. Then one of them traces the walk,
+ * each fills in the keys of its own steps, and the last one writes the node's part of the reply.
  *
  * The question travels as ASK_TAGS with an empty field name and more arguments. A node of an older version, which would abort
  * on an unknown kind of question, answers that with an error. */
 #include "engines/search/query/trace.h"
 
-#include "engines/search/question.h"
+#include "engines/search/query/plan.h"
+#include "shard/exec/engines.h"
 
 enum { INDEX = 1, FIELD = 3, BLOB, ARGS };
 
@@ -35,36 +36,89 @@ void trace_reply(struct reply *r, const struct vector_trace *t, trace_name *name
     }
 }
 
-static struct bytes key_of(const void *index, uint32_t first)
+struct tracing {
+    uint64_t graph_id;
+    _Atomic uint32_t named; /* By so many shards. */
+    struct vector_trace
+        trace; /* The number of each step's document is the step's own, once it has a key. */
+    struct buf keys[TRACE_STEPS_MAX];
+};
+
+void tracing_free(struct tracing *t)
 {
-    const struct index *ix = index;
-    const struct doc *doc = docs_by_first(&ix->docs, first);
-    return doc != NULL ? scope_remove(ix->def->scope, doc_key(doc)) : bytes_view(NULL, 0);
+    for (uint32_t i = 0; t != NULL && i < t->trace.count; i++)
+        buf_free(&t->keys[i]);
+    mem_free(MEM_EXEC, t, sizeof *t);
+}
+
+/* NULL: there is no such field. */
+static union store *store_of(const struct engine_state *e, const struct asked *q)
+{
+    const struct index *ix = catalog_look(e, q->db, q->argv[INDEX]);
+    const struct field *f = ix != NULL ? definition_field(ix->def, q->argv[FIELD]) : NULL;
+    return f != NULL && f->kind == FIELD_VECTOR ? &ix->stores[f - ix->def->fields] : NULL;
+}
+
+struct tracing *tracing_new(const struct engine_state *e, struct asked *q)
+{
+    const union store *s = store_of(e, q);
+    struct tracing *t = mem_zalloc(MEM_EXEC, sizeof *t);
+    if (s == NULL ||
+        vectors_trace(s->vectors, q->argv[BLOB], read_u32(&q->rest), &t->trace) != RC_OK) {
+        tracing_free(t);
+        return NULL;
+    }
+    t->graph_id = vectors_team_id(s->vectors);
+    return t;
+}
+
+static void name_steps(struct tracing *t, const union store *s, uint32_t seat)
+{
+    for (uint32_t i = 0; i < t->trace.count; i++) {
+        struct vector_step *step = &t->trace.steps[i];
+        if (step->seat != seat) continue;
+        const struct doc *doc = docs_by_first(&s->owner->docs, step->doc);
+        step->removed |= doc == NULL || vectors_team_id(s->vectors) != t->graph_id;
+        step->doc = i;
+        t->keys[i].tag = MEM_EXEC;
+        if (doc != NULL)
+            buf_add_bytes(&t->keys[i], scope_remove(s->owner->def->scope, doc_key(doc)));
+    }
+}
+
+static struct bytes key_of(const void *tracing, uint32_t step)
+{
+    const struct buf *key = &((const struct tracing *)tracing)->keys[step];
+    return key->len > 0 ? buf_bytes(key) : BYTES_LIT("");
 }
 
 bool answer_trace(struct engine_state *e, struct engine_answer *a, struct asked *q,
                   uint32_t budget_us)
 {
-    struct index *ix = catalog_look(e, q->db, q->argv[INDEX]);
-    const struct field *f = ix != NULL ? definition_field(ix->def, q->argv[FIELD]) : NULL;
-    if (f == NULL || f->kind != FIELD_VECTOR) {
-        answer_error(a->out, ix == NULL ? "Unknown Index name"
-                                        : "ERR the index has no such vector field: see FT.INFO");
+    struct plan *plan = a->plan;
+    const struct shard *shard = engine_shard(e->host);
+    const union store *s = store_of(e, q);
+    if (s == NULL) {
+        answer_error(a->out, catalog_look(e, q->db, q->argv[INDEX]) == NULL
+                                 ? "Unknown Index name"
+                                 : "ERR the index has no such vector field: see FT.INFO");
         return false;
     }
-    if (!search_build(e, ix, slice_until(budget_us))) {
+    if (!search_build(e, s->owner, slice_until(budget_us))) {
         if (a->cancelled) answer_error(a->out, ERR_CANCELLED);
         return !a->cancelled;
     }
-    struct vector_trace trace;
-    uint32_t ef = read_u32(&q->rest), proto = read_u32(&q->rest);
-    if (vectors_trace(ix->stores[f - ix->def->fields].vectors, q->argv[BLOB], ef, &trace) !=
-        RC_OK) {
+    struct tracing *t = plan->tracing;
+    if (plan->round == 0) plan->again = true;
+    if (t == NULL) {
         answer_error(a->out, "ERR the vector does not have the TYPE and DIM of the field");
         return false;
     }
+    name_steps(t, s, shard->index);
     buf_add_byte(a->out, '+');
-    trace_reply(&(struct reply){.out = a->out, .proto = (uint8_t)proto}, &trace, key_of, ix);
+    (void)read_u32(&q->rest);
+    struct reply r = {.out = a->out, .proto = (uint8_t)read_u32(&q->rest)};
+    if (++t->named == shard->count) trace_reply(&r, &t->trace, key_of, t);
     return false;
 }
 
@@ -73,7 +127,10 @@ static void join(struct call *c, void *arg, const struct bytes *parts, uint32_t 
     struct bytes part[ANSWER_PARTS_MAX];
     (void)arg;
     if (answers_failed(c, part, parts, count)) return;
-    reply_array(c->reply, count);
+    uint32_t graphs = 0;
+    for (uint32_t i = 0; i < count; i++)
+        graphs += part[i].len > 0;
+    reply_array(c->reply, graphs);
     for (uint32_t i = 0; i < count; i++)
         reply_raw(c->reply, part[i]);
 }

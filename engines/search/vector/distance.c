@@ -1,4 +1,5 @@
-/* engines/search/vector/distance.c: distances estimated from codes, and how wrong they may be. Runs on the thread of the owner.
+/* engines/search/vector/distance.c: distances estimated from codes, and how wrong they may be. Any member computes them, for
+ * the nodes of all.
  *
  * Codes give the cosine between two vectors less the centre. With the two lengths that is the square of their distance, from
  * which every metric follows; only a query for inner products is not centred, so that its length does not matter.
@@ -62,15 +63,29 @@ bool graph_is_blurred(struct vectors *v, const struct probe *p, const struct nod
     return is_blurred(v, p, n, square);
 }
 
+/* `n` is blurred with a node that has floats. Until another member has read them, the two count as lying at the edge of the blur,
+ * because an estimate that is too small would make `n` displace true neighbours. Its owner then links it again. */
+static float sharpen_node(struct vectors *v, const struct node *n, float square, float edge)
+{
+    uint32_t id = store_rest(&v->store, n)->id;
+    if (store_seat(&v->store, id) == v->store.seat) {
+        (void)floats_fetch(v, n);
+        return square;
+    }
+    floats_request(v, id);
+    return edge;
+}
+
 /* Replaces estimates where both sides have floats. */
 static void sharpen(struct vectors *v, const struct probe *p, const struct node *const *nodes,
                     uint32_t count, float *out)
 {
     for (uint32_t i = 0; i < count; i++) {
         const struct node *n = nodes[i];
-        if (p->node != NULL && p->node->has_floats != n->has_floats && is_blurred(v, p, n, out[i]))
-            (void)floats_fetch(v, n->has_floats ? p->node : n);
-        if (!n->has_floats) continue;
+        bool has = node_has_floats(n);
+        if (p->node != NULL && node_has_floats(p->node) != has && is_blurred(v, p, n, out[i]))
+            out[i] = sharpen_node(v, has ? p->node : n, out[i], v->blur * p->norm * n->norm);
+        if (!node_has_floats(n)) continue;
         const float *own = p->node != NULL ? floats_of(v, p->node) : p->floats;
         if (own == NULL) continue;
         out[i] = v->codec.kernels->floats(own, floats_of(v, n), v->floats_width, !is_product(v, p));
@@ -105,12 +120,12 @@ static bool by_cosines(const struct vectors *v, const struct probe *p,
 {
     bool is_usual = true;
     float half = p->norm * p->norm / 2;
-    if (p->length == 0 || (p->node != NULL && p->node->has_floats)) return false;
+    if (p->length == 0 || (p->node != NULL && node_has_floats(p->node))) return false;
     v->codec.kernels->cosines[v->codec.bits](&v->codec, p, nodes, count, out);
     for (uint32_t i = 0; i < count; i++) {
         const struct node *n = nodes[i];
         out[i] = half + n->norm * (n->norm / 2 - p->norm * out[i]);
-        is_usual &= !n->has_floats & (n->length > 0);
+        is_usual &= !node_has_floats(n) & (n->length > 0);
     }
     return is_usual;
 }
@@ -123,7 +138,7 @@ static __attribute__((noinline)) void by_any_metric(struct vectors *v, const str
         by_floats(v, p, nodes, count, out);
     } else {
         by_codes(v, p, nodes, count, out);
-        if (v->with_floats > 0) sharpen(v, p, nodes, count, out);
+        if (v->with_floats > 0 || v->graph->has_floats) sharpen(v, p, nodes, count, out);
     }
     if (v->opts.metric == VECTOR_COSINE) {
         for (uint32_t i = 0; i < count; i++) /* a vector of zeros is at right angles to all */

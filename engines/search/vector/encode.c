@@ -1,4 +1,4 @@
-/* engines/search/vector/encode.c: what a node keeps of its vector. Runs on the thread of the owner.
+/* engines/search/vector/encode.c: what a node keeps of its vector. Runs on the thread of the node's owner.
  *
  * The error of a code grows with the length of what is encoded. So a code is made of the vector less a centre, which is the mean
  * of the first vectors if they lie to one side of the origin. Where vectors lie too close together even for that, their nodes
@@ -8,6 +8,7 @@
 #include "engines/search/vector/blob.h"
 #include "engines/search/vector/graph.h"
 #include "shard/base/assert.h"
+#include "shard/base/crc.h"
 #include "shard/base/mem.h"
 
 #define CENTRE_VECTORS 32u
@@ -31,15 +32,16 @@ static void floats_keep(struct vectors *v, const struct node *node, const double
 {
     struct node_rest *rest = store_rest(&v->store, node);
     floats_make(v, x, rest->floats = floats);
-    store_node(&v->store, rest->id)->has_floats = true;
+    store_node(&v->store, rest->id)->marks |= MARK_FLOATS;
     v->with_floats++;
+    if (v->is_centred && !v->graph->has_floats) v->graph->has_floats = true;
 }
 
 void floats_drop(struct vectors *v, struct node *n)
 {
-    if (!n->has_floats) return;
+    if (!node_has_floats(n)) return;
     mem_free(MEM_ENGINE, store_rest(&v->store, n)->floats, floats_bytes(v));
-    n->has_floats = false;
+    n->marks &= (uint8_t)~MARK_FLOATS;
     v->with_floats--;
 }
 
@@ -47,7 +49,7 @@ bool floats_fetch(struct vectors *v, const struct node *n)
 {
     const struct vector_opts *o = &v->opts;
     if (floats_of(v, n) != NULL) return true;
-    if (o->blob_of == NULL || (n->state != NODE_TAIL && n->state != NODE_LINKED)) return false;
+    if (o->blob_of == NULL || !node_has_doc(n)) return false;
     uint32_t doc = store_doc(&v->store, store_rest(&v->store, n)->id);
     bool is_put = v->putting.blob.len > 0 && v->putting.doc == doc;
     struct bytes blob = is_put ? v->putting.blob : o->blob_of(o->ctx, doc);
@@ -62,6 +64,15 @@ bool floats_fetch(struct vectors *v, const struct node *n)
     mem_free(MEM_ENGINE, x, sizeof *x * o->dim);
     v->compared += 16;
     return floats != NULL;
+}
+
+void floats_request(struct vectors *v, uint32_t id)
+{
+    struct node *n = store_node(&v->store, id);
+    if (n->state != NODE_LINKED || (n->marks & (MARK_WANTS_FLOATS | MARK_HOLLOW)) != 0) return;
+    pthread_mutex_lock(&v->graph->lock);
+    if ((atomic_fetch_or(&n->marks, MARK_WANTS_FLOATS) & MARK_WANTS_FLOATS) == 0) chore_add(v, id);
+    pthread_mutex_unlock(&v->graph->lock);
 }
 
 void node_give(struct vectors *v, uint32_t id)
@@ -88,10 +99,10 @@ void node_encode(struct vectors *v, struct node *n, double *x, double norm, floa
 {
     norm = blob_prepare(v->opts.metric, v->opts.dim, x, norm);
     n->length = n->norm = (float)norm;
-    if (v->codec.bits == 0) {
-        floats_make(v, x, (void *)n->code);
-        return;
-    }
+    float *floats = v->codec.bits == 0 ? (void *)n->code : scratch;
+    floats_make(v, x, floats);
+    store_rest(&v->store, n)->likeness = (uint32_t)crc64(0, floats, floats_bytes(v));
+    if (v->codec.bits == 0) return;
     /* Until there is a centre: it will be encoded again. */
     if (!v->is_centred) floats_keep(v, n, x, mem_alloc(MEM_ENGINE, floats_bytes(v)));
     make_code(v, n, x, norm, scratch);
@@ -104,8 +115,8 @@ static bool find_mean(const struct vectors *v, double *mean)
 {
     double lengths = 0, square = 0;
     memset(mean, 0, sizeof *mean * v->opts.dim);
-    for (uint32_t id = 0; (id = store_next(&v->store, id)) != NO_NODE; id++) {
-        const struct node *n = store_node(&v->store, id);
+    for (uint32_t at = 0; at < store_own_count(&v->store); at++) {
+        const struct node *n = store_node(&v->store, store_own(&v->store, at));
         const float *floats = floats_of(v, n);
         if (floats == NULL) continue;
         for (uint32_t i = 0; i < v->opts.dim; i++)
@@ -119,13 +130,19 @@ static bool find_mean(const struct vectors *v, double *mean)
 
 void centre_choose(struct vectors *v)
 {
-    if (v->is_centred || v->count < CENTRE_VECTORS) return;
+    struct graph *g = v->graph;
+    if (v->is_centred || (v->count < CENTRE_VECTORS && !g->is_centred)) return;
     uint32_t dim = v->opts.dim;
     size_t bytes = sizeof(double) * dim + sizeof(float) * v->codec.width;
     double *x = mem_alloc(MEM_ENGINE, bytes);
-    if (find_mean(v, x)) floats_make(v, x, v->centre = mem_alloc(MEM_ENGINE, floats_bytes(v)));
-    for (uint32_t id = 0; (id = store_next(&v->store, id)) != NO_NODE; id++) {
-        struct node *n = store_node(&v->store, id);
+    pthread_mutex_lock(&g->lock);
+    if (!g->is_centred && find_mean(v, x))
+        floats_make(v, x, g->centre = mem_alloc(MEM_ENGINE, floats_bytes(v)));
+    g->is_centred = true;
+    pthread_mutex_unlock(&g->lock);
+    v->centre = g->centre;
+    for (uint32_t at = 0; at < store_own_count(&v->store); at++) {
+        struct node *n = store_node(&v->store, store_own(&v->store, at));
         const float *floats = floats_of(v, n);
         if (floats != NULL && v->centre != NULL) {
             for (uint32_t i = 0; i < dim; i++)

@@ -1,5 +1,5 @@
-/* engines/search/vector/graph.h: the graph of near ones (HNSW) over codes: what a struct vectors is made of, how it is walked,
- * and how nodes come into it. */
+/* engines/search/vector/graph.h: the graph of near ones (HNSW) over codes: what it is made of, how it is walked, and how nodes come
+ * into it. README.md has the rules by which several threads share it. */
 #ifndef MOON_SEARCH_VECTOR_GRAPH_H
 #define MOON_SEARCH_VECTOR_GRAPH_H
 
@@ -7,10 +7,11 @@
 #include "engines/search/vector/kernels.h"
 #include "engines/search/vector/nearest.h"
 #include "engines/search/vector/store.h"
-#include "engines/search/vector/vector.h"
+#include "engines/search/vector/team.h"
 
 #define LEVEL_MAX 15u
 #define STRAYS_MAX 64u
+#define RECENT_MAX 256u
 
 /* Who was looked at in one walk. */
 struct seen {
@@ -23,8 +24,7 @@ struct walk {
     struct probe probe;
     struct beam beam;
     struct seen seen;
-    const uint64_t *only; /* bits of documents that may be found; NULL: all */
-    uint32_t docs_max;
+    const struct vector_filter *filters; /* By seat; NULL: all documents may be found. */
     bool hop; /* few pass: neighbours of those that do not are looked at in their place */
     struct nearest *within; /* also gets all that are estimated in `radius`; NULL: not asked */
     float radius;
@@ -33,7 +33,9 @@ struct walk {
 enum repair_stage {
     REPAIR_IDLE,
     REPAIR_MARK,
+    REPAIR_AWAIT_INSERTS,
     REPAIR_MEND,
+    REPAIR_AWAIT_WALKS,
     REPAIR_PART,
     REPAIR_FREE,
     REPAIR_REACH,
@@ -41,77 +43,182 @@ enum repair_stage {
 };
 struct repair {
     enum repair_stage stage;
-    uint32_t at;   /* node, or word of the bits */
-    uint32_t best; /* node of the highest level that stays; NO_NODE: none yet */
+    uint32_t at; /* node, or word of the bits */
     bool moved;
     struct seen reached, followed;
 };
 
 /* The node that is on its way into the graph. */
 struct insert {
-    uint32_t id;   /* NO_NODE: none */
-    uint32_t at;   /* links that were answered */
-    uint8_t level; /* being linked */
-    bool first;    /* level */
+    uint32_t id;        /* NO_NODE: none */
+    uint32_t at;        /* links that were answered */
+    uint32_t epoch;     /* graph_enter() */
+    uint8_t level, top; /* The level being linked, and the highest one that is. */
+    bool first;         /* level */
+    bool again;         /* It was linked already, before it had floats. */
     enum { INSERT_WALK, INSERT_BACK } stage;
 };
 
 /* The recall of some searches for stored vectors: sample.c. */
 struct sample {
-    struct vector_search *search;
-    uint32_t asked; /* queries so far */
-    uint32_t doc;   /* whose vector is the query */
+    struct vector_plan *plan; /* Of the query at hand; NULL: none. */
+    uint32_t asked;           /* queries so far */
+    uint32_t node;            /* whose vector is the query */
+    uint32_t at;              /* The next node to compare with it. */
+    struct nearest nearest;
     uint32_t found, wanted;
-    float farthest;   /* of the true nearest */
-    bool walks;       /* the exact search is through */
-    uint64_t changes; /* v->changes when the last sample ended */
-    double recall;
+    _Atomic uint64_t changes; /* graph.changes when the last sample ended */
+    _Atomic double recall;
 };
 
+enum restore_stage { RESTORE_NONE, RESTORE_COUNTS, RESTORE_CLAIMS, RESTORE_LINKS, RESTORE_STRAYS };
+
+/* What the members share. */
+struct graph {
+    uint64_t id; /* No other graph has it, in all likelihood not in another process either. */
+    uint32_t seats;
+    struct codec codec;
+    _Atomic uint32_t entry; /* where walks begin; NO_NODE: there is no graph */
+    _Atomic bool has_floats, is_centred, is_closed;
+    float *centre; /* NULL: the origin. It is set before is_centred. */
+    struct directory directory;
+
+    /* Guards changes of the entry, the heir, strays, chains of twins, chores, the centre, members and the restore's stage. */
+    pthread_mutex_t lock;
+    _Atomic uint32_t count;  /* documents */
+    _Atomic uint32_t linked; /* nodes */
+    _Atomic uint32_t dead;   /* removed, still in the graph */
+    /* Nodes linked or removed since it was last seen that all can be reached. */
+    _Atomic uint32_t unproven;
+    _Atomic uint64_t changes; /* documents put and removed */
+    /* The walks and insertions under way, by the parity of the epoch in which they began. */
+    _Atomic uint32_t epoch, readers[2];
+    _Atomic uint32_t
+        awaits;    /* One more than the seat that waits for the last epoch's readers, or 0. */
+    uint32_t heir; /* The node of the highest level that a repair leaves, or NO_NODE. */
+    /* So far from all that walks may miss them: every search looks at them. */
+    _Atomic uint32_t strays[STRAYS_MAX], strays_count;
+
+    /* Repairs and samples are the graph's upkeep. Any member does a step of it, but one at a time. */
+    _Atomic bool upkeep_is_held, upkeep_is_open;
+    struct repair repair;
+    struct sample sample;
+
+    struct restore *restore;
+    _Atomic enum restore_stage restore_stage;
+    _Atomic uint32_t
+        restore_turn; /* Counts its stages, so that a member knows which it has done. */
+
+    struct graph *next; /* In the list of those that wait for members, if it has a name. */
+    struct buf name;
+    _Atomic uint32_t joined;
+    _Atomic uint32_t users; /* Members that have not been freed. */
+    struct vectors *_Atomic members[];
+};
+
+/* A member. Other threads touch only its last three fields. */
 struct vectors {
     struct vector_opts opts;
-    struct codec codec;
+    struct graph *graph;
+    struct codec codec; /* A copy of the graph's. */
     struct store store;
 
     uint32_t count;        /* documents */
-    uint32_t linked;       /* of them in the graph */
-    uint32_t dead;         /* removed, still in the graph */
-    uint32_t entry, top;   /* where walks begin, and its level; NO_NODE: there is no graph */
     uint32_t floats_width; /* dim, in whole lanes */
     uint32_t with_floats;  /* nodes */
     float blur;            /* distance.c */
-    bool is_centred;       /* the centre is chosen */
-    float *centre;         /* NULL: the origin */
+    bool is_centred;       /* Its codes are made with the graph's centre. */
+    const float *centre;   /* NULL: the origin */
     struct {               /* the vector that is being put: its owner may not show it yet */
         uint32_t doc;
         struct bytes blob;
     } putting;
-    struct sample sample;
-    bool is_held;            /* saved.h */
-    struct restore *restore; /* under way; NULL: none */
-    uint32_t restored;
+    bool is_held;  /* saved.h */
+    bool is_freed; /* It has given up its share of the graph. */
+    uint32_t restored, restore_turn, restore_kept;
+    size_t restore_at;
     uint32_t *tail; /* nodes that wait to be linked */
     uint32_t tail_count, tail_cap;
-    uint32_t few; /* so many are looked at one by one: no graph below it, and no longer tail */
-    uint32_t strays
-        [STRAYS_MAX]; /* so far from all that walks may miss them: every search looks at them */
-    uint32_t strays_count;
+    uint32_t *recent; /* The last RECENT_MAX nodes that left the tail, by `departures`. */
+    /* So many of all members' vectors are looked at one by one: no graph below it, and no longer tail. */
+    uint32_t few;
     uint64_t compared; /* codes so far: what time is measured by */
     uint64_t changes;  /* documents put and removed */
     uint32_t searches; /* open ones */
 
     struct walk build;
     struct insert insert;
-    struct repair repair;
-    uint32_t unproven; /* nodes linked, removed since it was last seen that all can be reached */
-    /* For linking, from the first node on: room for the probes of 2 m + 2 nodes, and keys. */
+    /* For linking, from the first node on: room for the probes of 2 m + 2 nodes, for keys, and for two lists of links. */
     uint8_t *probes;
     struct probe *chosen;
     uint64_t *keys;
     uint32_t keys_cap;
-    uint32_t *gone;
-    struct seen spare; /* of the last search, for the next */
+    uint32_t *gone, *links;
+    struct seen spare; /* of the last walk, for the next */
+
+    _Atomic uint64_t departures; /* How many nodes have gone from the tail into the graph. */
+    _Atomic bool has_chores;
+    struct buf chores; /* Numbers of its nodes that are spent, or want floats. */
 };
+
+/* A node that a walk has found. */
+struct candidate {
+    uint32_t doc, node;
+    float least; /* of its likely distances */
+};
+
+/* A query, and what a walk has found for it: plan.c. */
+struct vector_plan {
+    uint64_t graph_id;
+    uint32_t seats, dim, k, ef;
+    float radius;
+    bool ranged;
+    bool is_centred; /* as the vectors were when the probe was made */
+    double *x, norm; /* The query's vector. */
+    float *room;     /* of its probe */
+    size_t room_bytes;
+
+    enum { PLAN_SCANS, PLAN_WALKS, PLAN_SPREADS, PLAN_HAS_WALKED } stage;
+    struct walk walk;
+    struct nearest within;
+    uint32_t epoch, at;
+    uint64_t passing; /* about how many may be found */
+    uint64_t spent;   /* codes compared */
+    uint32_t found;   /* candidates */
+
+    bool guesses;
+    float guess; /* The k-th nearest is most likely no farther. The bar begins here. */
+
+    _Atomic uint32_t lost; /* Candidates that their owners did not accept. */
+    _Atomic float bar;     /* No member needs to measure what is surely farther than this. */
+    pthread_mutex_t lock;
+    struct nearest best; /* The distances that the members have found, under that lock. */
+    struct {
+        uint64_t departures; /* Of that member, when the walk began. */
+        struct buf candidates;
+    } of[];
+};
+
+/* ---- team.c */
+
+/* Between these two calls no node that the caller can reach by links is freed. */
+uint32_t graph_enter(struct graph *g);
+void graph_leave(struct graph *g, uint32_t epoch);
+/* The caller of these three holds the graph's lock. */
+void graph_wake(struct graph *g, uint32_t seat);
+void graph_wake_all(struct graph *g);
+void chore_add(struct vectors *v, uint32_t id); /* For the node's owner. */
+uint32_t chore_take(struct vectors *v);         /* There must be one. */
+/* This member's share of `few`. */
+uint32_t member_few(const struct vectors *v);
+
+/* ---- plan.c */
+
+/* Makes the probe of the plan's query for the codes of `v`. `room` has plan->room_bytes. */
+void plan_probe(const struct vectors *v, const struct vector_plan *plan, float *room,
+                struct probe *out);
+/* A member has found these, which lowers the bar for the others. */
+void plan_share(struct vector_plan *plan, const struct vector_hit *hits, uint32_t count);
 
 /* ---- distance.c */
 
@@ -144,61 +251,72 @@ void graph_query(const struct vectors *v, double *x, double norm, float *room, s
 
 /* `x` is changed; `scratch` has v->codec.width floats. */
 void node_encode(struct vectors *v, struct node *n, double *x, double norm, float *scratch);
-/* Chooses the centre when there are enough vectors. */
+/* Chooses the centre when there are enough vectors, or takes the one that another member chose. */
 void centre_choose(struct vectors *v);
 void floats_make(const struct vectors *v, const double *x, float *out);
 /* The vector, for cosines of length 1, in v->floats_width floats. NULL: the node has only its code. */
 HOT_INLINE const float *floats_of(const struct vectors *v, const struct node *n)
 {
     if (v->codec.bits == 0) return (const void *)n->code;
-    return n->has_floats ? store_rest(&v->store, n)->floats : NULL;
+    return node_has_floats(n) ? store_rest(&v->store, n)->floats : NULL;
 }
-/* Reads them from the node's document. False: it has none, or there is no memory. */
+/* Reads them from the document of one of the member's nodes. False: it has none, or there is no memory. */
 bool floats_fetch(struct vectors *v, const struct node *n);
+/* Asks the owner of another member's node to do that. */
+void floats_request(struct vectors *v, uint32_t id);
 void floats_drop(struct vectors *v, struct node *n);
 /* Frees what the node holds, and lets it be used again. */
 void node_give(struct vectors *v, uint32_t id);
 
 /* ---- saved.c */
 
+bool restore_wanted(const struct vectors *v);
 void restore_step(struct vectors *v); /* some µs of it */
-void restore_free(struct vectors *v);
+void restore_free(struct graph *g);
 
 /* ---- sample.c */
 
 bool sample_wanted(const struct vectors *v);
-void sample_step(struct vectors *v); /* some µs of it */
+/* Some µs of it, with the upkeep held. True: a query is under way, and no repair may begin. */
+bool sample_step(struct vectors *v);
 void sample_stop(struct vectors *v);
 
 /* ---- walking */
 
 void seen_clear(struct seen *s, const struct vectors *v);
-void seen_grow(struct seen *s, const struct vectors *v); /* nodes may have come */
+void seen_grow(struct seen *s, uint32_t words);
 void seen_free(struct seen *s);
 /* True: it was there. */
 HOT_INLINE bool seen_add(struct seen *s, uint32_t node)
 {
+    if (unlikely(node / 64 >= s->words)) seen_grow(s, node / 64 + 16);
     uint64_t bit = 1ull << node % 64, was = s->bits[node / 64];
     s->bits[node / 64] = was | bit;
     return (was & bit) != 0;
 }
 HOT_INLINE bool seen_has(const struct seen *s, uint32_t node)
 {
-    return (s->bits[node / 64] >> node % 64 & 1) != 0;
+    return node / 64 < s->words && (s->bits[node / 64] >> node % 64 & 1) != 0;
 }
 
 /* The nearest node of the level above `level`, or of that itself, to begin a walk from. */
-uint32_t graph_descend(struct vectors *v, const struct probe *p, uint32_t level);
+uint32_t graph_descend(struct vectors *v, const struct probe *p, uint32_t entry, uint32_t level);
 /* Empties the beam and puts `from` into it. */
 void walk_begin(struct walk *w, uint32_t want, uint32_t from);
 /* Puts those into the beam to whom no way may lead. */
 void walk_strays(struct walk *w);
 /* Looks at the neighbours of the nearest node that was not walked yet. False: there is none. */
 bool walk_on(struct walk *w, uint32_t level);
-/* May the node's document be found, by w->only? */
-bool walk_passes(const struct walk *w, uint32_t id);
-/* Up to `most` twins of a node that may be found. */
-void walk_twins(struct walk *w, uint32_t id, float distance, uint32_t most, struct nearest *near);
+HOT_INLINE bool filter_passes(const struct vector_filter *f, uint32_t doc)
+{
+    return f->only == NULL || (doc < f->docs_max && (f->only[doc / 64] >> doc % 64 & 1) != 0);
+}
+/* May the node's document be found? */
+HOT_INLINE bool walk_passes(const struct walk *w, uint32_t id)
+{
+    const struct store *s = &w->v->store;
+    return w->filters == NULL || filter_passes(&w->filters[store_seat(s, id)], store_doc(s, id));
+}
 void walk_neighbours(struct walk *w, uint32_t node, uint32_t level);
 
 /* ---- links */
@@ -207,18 +325,27 @@ static inline uint32_t links_most(const struct vectors *v, uint32_t level)
 {
     return level == 0 ? 2u * v->opts.m : v->opts.m;
 }
-HOT_INLINE uint32_t *links_of(const struct vectors *v, struct node *n, uint32_t level,
-                              uint32_t *count_out)
+/* Another thread may be rewriting the list. Each link that is read was in it at some time since the count was read. */
+HOT_INLINE node_link *links_of(const struct vectors *v, struct node *n, uint32_t level,
+                               uint32_t *count_out)
 {
     if (likely(level == 0)) {
         *count_out = n->links;
         return store_links(&v->store, n);
     }
-    uint32_t *upper = n->upper + (size_t)(level - 1) * (v->opts.m + 1u);
+    node_link *upper = n->upper + (size_t)(level - 1) * (v->opts.m + 1u);
     *count_out = upper[0];
     return upper + 1;
 }
-void links_set_count(const struct vectors *v, struct node *n, uint32_t level, uint32_t count);
+/* Who changes a node's links holds its lock, and that of no other node. */
+void node_lock(const struct node *n);
+void node_unlock(const struct node *n);
+uint32_t links_read(const struct vectors *v, struct node *n, uint32_t level, uint32_t *out);
+/* Replaces the list, and keeps node.known right. */
+void links_write(struct vectors *v, struct node *n, uint32_t level, const uint32_t *ids,
+                 uint32_t count);
+/* False: the list has it already, or is full. */
+bool links_add(struct vectors *v, struct node *n, uint32_t level, uint32_t id);
 
 /* A node as probe; `room` is one of v->probes. */
 struct probe graph_probe(const struct vectors *v, uint32_t node, uint32_t room);
@@ -228,17 +355,20 @@ uint32_t graph_choose(struct vectors *v, const uint64_t *keys, uint32_t keys_cou
                       uint32_t count, uint32_t most);
 /* `from` links to `to`; if it has all links it may have, the best are chosen anew. */
 void graph_link_back(struct vectors *v, uint32_t from, uint32_t to, uint32_t level);
+/* Sees to it that the nearest neighbour of a node links to it. */
+void graph_tie_in(struct vectors *v, uint32_t id);
 void stray_add(struct vectors *v, uint32_t id);
 void strays_sift(struct vectors *v); /* others may have come to know some */
-/* Its links of the lowest level are gone. */
-void graph_unlink(struct vectors *v, uint32_t id);
-/* So many more, or less, link to each: for node.known. */
-void graph_know(struct vectors *v, const uint32_t *links, uint32_t count, int32_t more);
+/* A linked node is removed. The caller holds the graph's lock. */
+void node_bury(struct vectors *v, uint32_t id);
 
 /* ---- insert.c */
 
 /* Some µs of putting a node of the tail into the graph. There must be one. */
 void insert_step(struct vectors *v);
+/* Begins to choose the links of one of the member's linked nodes anew. */
+void insert_again(struct vectors *v, uint32_t id);
+void insert_stop(struct vectors *v);
 void insert_prepare(struct vectors *v);
 void insert_free(struct vectors *v);
 /* Chooses links of the lowest level anew, and sees to it that one of the neighbours links back. */
@@ -247,21 +377,26 @@ void graph_raise(struct vectors *v, struct node *n, uint8_t level);
 /* Takes its links above the lowest level away, and its floats. */
 void graph_strip(struct vectors *v, struct node *n);
 void tail_remove(struct vectors *v, uint32_t id);
+/* The same for a node that walks can find now. */
+void tail_depart(struct vectors *v, uint32_t id);
+/* The caller holds the graph's lock. */
+void heir_offer(struct vectors *v, uint32_t id);
 
 /* ---- twins.c */
 
 #define TWIN_PLACES 8u /* of a walk's nearest, among which a twin is */
 /* Takes it out of the tail and hangs it on one of the nearest that has its vector. False: there is none. */
 bool twin_join(struct vectors *v, uint32_t id, const struct beam *near);
-/* Its node is free. */
-void twin_leave(struct vectors *v, uint32_t id);
-/* The document of a linked node is gone: that of its first twin takes the place. False: it has none. */
-bool twin_inherit(struct vectors *v, uint32_t head);
+/* The document of a twin or of a linked node is gone. */
+void twin_remove(struct vectors *v, uint32_t id);
 
 /* ---- repair.c: removed nodes leave the graph, and whoever cannot be reached is tied to it again */
 
-bool repair_wanted(const struct vectors *v);
-void repair_step(struct vectors *v); /* some µs of it */
+/* Some µs of a repair or a sample. False: there is nothing that this member can do now. */
+bool upkeep_step(struct vectors *v);
+bool upkeep_wanted(const struct vectors *v);
+bool upkeep_try_hold(struct graph *g);
+void upkeep_release(struct graph *g);
 void repair_free(struct repair *r);
 
 #endif

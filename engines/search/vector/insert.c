@@ -1,5 +1,6 @@
-/* engines/search/vector/insert.c: nodes of the tail come into the graph, one at a time, in steps of some µs. Until the last step
- * the node stays in the tail, where searches find it. */
+/* engines/search/vector/insert.c: each member links the nodes of its own tail, one at a time, in steps of some µs. Until the last
+ * step the node stays in the tail, where searches find it. It gets its own links on all levels before any node links to it, so a
+ * walk that comes to it can go on. */
 #include <math.h>
 
 #include "engines/search/vector/graph.h"
@@ -17,18 +18,18 @@
 static void choose_links(struct vectors *v, uint32_t id, uint32_t level)
 {
     const struct beam *b = &v->build.beam;
-    uint32_t keys_count = 0, count;
+    uint32_t keys_count = 0;
     for (uint32_t i = 0; i < b->count; i++) {
         uint32_t other = beam_node(b->items[i]);
-        if (store_node(&v->store, other)->state != NODE_LINKED) continue;
+        if (other == id || store_node(&v->store, other)->state != NODE_LINKED) continue;
         v->keys[keys_count++] = (b->items[i] >> 32 << 32) | other;
         if (keys_count == v->keys_cap) break;
     }
     struct node *n = store_node(&v->store, id);
-    uint32_t *links = links_of(v, n, level, &count);
-    count = graph_choose(v, v->keys, keys_count, links, 0, v->opts.m);
-    if (level == 0) graph_know(v, links, count, 1);
-    links_set_count(v, n, level, count);
+    uint32_t count = graph_choose(v, v->keys, keys_count, v->links, 0, v->opts.m);
+    node_lock(n);
+    links_write(v, n, level, v->links, count);
+    node_unlock(n);
 }
 
 static void begin_level(struct vectors *v, uint32_t id, uint32_t from)
@@ -38,36 +39,17 @@ static void begin_level(struct vectors *v, uint32_t id, uint32_t from)
     walk_begin(&v->build, v->opts.ef_construction, from);
 }
 
-/* Its neighbours may all prefer others. Then it goes between the nearest of them and one that that links to: whoever was reached
- * that way still is. */
-static void tie_in(struct vectors *v, uint32_t id)
-{
-    struct node *n = store_node(&v->store, id);
-    if (n->links == 0) return;
-    uint32_t *links = store_links(&v->store, n);
-    struct node *near = store_node(&v->store, links[0]);
-    uint32_t *near_links = store_links(&v->store, near);
-    n->known++;
-    if (near->links < links_most(v, 0)) {
-        near_links[near->links++] = id;
-        return;
-    }
-    assert(n->links < links_most(v, 0)); /* half of them are chosen at first */
-    links[n->links++] = near_links[near->links - 1];
-    near_links[near->links - 1] = id;
-}
-
 void graph_relink(struct vectors *v, uint32_t id)
 {
-    if (id == v->entry) return;
+    uint32_t entry = v->graph->entry;
+    if (id == entry || entry == NO_NODE) return;
     v->build.probe = graph_probe(v, id, 2u * v->opts.m + 1);
-    graph_unlink(v, id);
     /* From the entry itself, though the way is longer: all that is found can be reached. */
-    begin_level(v, id, v->entry);
+    begin_level(v, id, entry);
     while (walk_on(&v->build, 0)) {
     }
     choose_links(v, id, 0);
-    tie_in(v, id);
+    graph_tie_in(v, id);
 }
 
 /* ---- levels */
@@ -90,9 +72,9 @@ static size_t upper_bytes(const struct vectors *v, uint32_t level)
 
 void graph_raise(struct vectors *v, struct node *n, uint8_t level)
 {
-    n->level = level & LEVEL_MAX;
     if (level == 0) return;
     n->upper = mem_zalloc(MEM_ENGINE, upper_bytes(v, level));
+    n->marks |= level & MARK_LEVEL;
     v->store.bytes += upper_bytes(v, level);
 }
 
@@ -100,47 +82,98 @@ void graph_strip(struct vectors *v, struct node *n)
 {
     floats_drop(v, n);
     if (n->upper == NULL) return;
-    mem_free(MEM_ENGINE, n->upper, upper_bytes(v, n->level));
-    v->store.bytes -= upper_bytes(v, n->level);
+    mem_free(MEM_ENGINE, (void *)(uintptr_t)n->upper, upper_bytes(v, node_level(n)));
+    v->store.bytes -= upper_bytes(v, node_level(n));
     n->upper = NULL;
-    n->level = 0;
+    n->marks &= (uint8_t)~MARK_LEVEL;
 }
 
 /* ---- one node */
 
-static void begin(struct vectors *v, uint32_t id)
+void heir_offer(struct vectors *v, uint32_t id)
+{
+    struct graph *g = v->graph;
+    const struct store *s = &v->store;
+    if (g->heir == NO_NODE || node_level(store_node(s, id)) > node_level(store_node(s, g->heir)))
+        g->heir = id;
+}
+
+/* The caller holds the graph's lock. */
+static void admit(struct vectors *v, uint32_t id)
+{
+    struct graph *g = v->graph;
+    struct node *n = store_node(&v->store, id);
+    n->state = NODE_LINKED;
+    heir_offer(v, id);
+    if (g->linked++ == 0 || g->entry == NO_NODE ||
+        node_level(n) > node_level(store_node(&v->store, g->entry)))
+        g->entry = id;
+    tail_depart(v, id);
+}
+
+/* The node becomes the entry, unless another member's has just become that. */
+static void found_graph(struct vectors *v, uint32_t id)
+{
+    struct graph *g = v->graph;
+    struct node *n = store_node(&v->store, id);
+    pthread_mutex_lock(&g->lock);
+    if (g->entry == NO_NODE && g->restore_stage == RESTORE_NONE) {
+        graph_raise(v, n, level_of(v, n));
+        admit(v, id);
+    }
+    pthread_mutex_unlock(&g->lock);
+}
+
+void insert_stop(struct vectors *v)
+{
+    if (v->insert.id != NO_NODE) graph_leave(v->graph, v->insert.epoch);
+    v->insert.id = NO_NODE;
+}
+
+static void begin(struct vectors *v, uint32_t id, bool again)
 {
     struct insert *i = &v->insert;
     struct node *n = store_node(&v->store, id);
-    uint8_t level = level_of(v, n);
-    *i = (struct insert){.id = id, .level = level, .first = true, .stage = INSERT_WALK};
-    if (level > v->top) i->level = (uint8_t)v->top;
+    *i = (struct insert){.id = id, .epoch = graph_enter(v->graph), .first = !again, .again = again};
+    uint32_t entry = v->graph->entry;
+    if (entry == NO_NODE || (again && n->state != NODE_LINKED)) {
+        insert_stop(v);
+        if (!again) found_graph(v, id);
+        return;
+    }
+    uint8_t level = again ? 0 : level_of(v, n);
+    uint8_t top = (uint8_t)node_level(store_node(&v->store, entry));
+    i->level = i->top = level < top ? level : top;
     v->build.probe = graph_probe(v, id, 2u * v->opts.m + 1);
-    begin_level(v, id, graph_descend(v, &v->build.probe, level));
+    begin_level(v, id, graph_descend(v, &v->build.probe, entry, level));
     graph_raise(v, n, level);
+}
+
+void insert_again(struct vectors *v, uint32_t id)
+{
+    insert_prepare(v);
+    begin(v, id, true);
 }
 
 static void end(struct vectors *v)
 {
     uint32_t id = v->insert.id;
     struct node *n = store_node(&v->store, id);
-    v->insert = (struct insert){.id = NO_NODE};
-    v->unproven++;
-    if (n->state == NODE_DEAD) return; /* removed meanwhile */
-    tail_remove(v, id);
-    n->state = NODE_LINKED;
-    v->linked++;
+    v->graph->unproven++;
+    if (n->state == NODE_TAIL) { /* It may have been removed meanwhile. */
+        if (n->known == 0) graph_tie_in(v, id);
+        pthread_mutex_lock(&v->graph->lock);
+        admit(v, id);
+        pthread_mutex_unlock(&v->graph->lock);
+    }
     if (n->known <= 1) stray_add(v, id);
-    if (n->known == 0) tie_in(v, id);
-    if (v->entry != NO_NODE && n->level <= v->top) return;
-    v->entry = id;
-    v->top = n->level;
+    insert_stop(v);
 }
 
 static bool is_crowded(struct vectors *v, const struct node *n)
 {
     const struct beam *b = &v->build.beam;
-    return !n->has_floats && b->count > CROWD &&
+    return !node_has_floats(n) && b->count > CROWD &&
            graph_is_blurred(v, &v->build.probe, store_node(&v->store, beam_node(b->items[CROWD])));
 }
 
@@ -151,7 +184,7 @@ static void choose(struct vectors *v)
     struct node *n = store_node(&v->store, i->id);
     if (i->first && n->state == NODE_TAIL && twin_join(v, i->id, &v->build.beam)) {
         graph_strip(v, n);
-        i->id = NO_NODE;
+        insert_stop(v);
         return;
     }
     if (is_crowded(v, n) && floats_fetch(v, n)) {
@@ -160,46 +193,35 @@ static void choose(struct vectors *v)
     }
     i->first = false;
     choose_links(v, i->id, i->level);
-    i->stage = INSERT_BACK;
-    i->at = 0;
+    if (i->level == 0) {
+        i->stage = INSERT_BACK;
+        return;
+    }
+    i->level--;
+    begin_level(v, i->id, beam_node(v->build.beam.items[0]));
 }
 
-/* One neighbour links back; after the last, the level below. */
+/* One neighbour links back; after the last, the level above. */
 static void back(struct vectors *v)
 {
     struct insert *i = &v->insert;
     uint32_t count;
-    const uint32_t *links = links_of(v, store_node(&v->store, i->id), i->level, &count);
+    const node_link *links = links_of(v, store_node(&v->store, i->id), i->level, &count);
     if (i->at < count) {
         graph_link_back(v, links[i->at++], i->id, i->level);
         return;
     }
-    if (i->level == 0) {
-        end(v);
-        return;
-    }
-    i->level--;
-    i->stage = INSERT_WALK;
-    begin_level(v, i->id, beam_node(v->build.beam.items[0]));
+    i->at = 0;
+    if (i->level++ == i->top) end(v);
 }
 
 void insert_step(struct vectors *v)
 {
-    if (v->probes == NULL) insert_prepare(v);
+    insert_prepare(v);
     if (v->insert.id == NO_NODE) {
-        uint32_t id = v->tail[v->tail_count - 1];
-        if (v->entry != NO_NODE) {
-            begin(v, id);
-            return;
-        }
-        v->insert.id = id;
-        graph_raise(v, store_node(&v->store, id), level_of(v, store_node(&v->store, id)));
-        end(v);
+        begin(v, v->tail[v->tail_count - 1], false);
         return;
     }
-    v->build.probe.node =
-        store_node(&v->store, v->insert.id); /* the first chunk moves as it grows */
-    seen_grow(&v->build.seen, v);
     if (v->insert.stage == INSERT_BACK) {
         back(v);
         return;
@@ -216,6 +238,9 @@ void insert_step(struct vectors *v)
 void insert_prepare(struct vectors *v)
 {
     uint32_t most = 2u * v->opts.m + 2;
+    if (v->probes != NULL) return;
+    v->recent = mem_alloc(MEM_ENGINE, sizeof *v->recent * RECENT_MAX);
+    v->links = mem_alloc(MEM_ENGINE, sizeof *v->links * most);
     v->probes = mem_alloc_aligned(MEM_ENGINE, 64, (size_t)most * v->codec.width);
     v->chosen = mem_alloc(MEM_ENGINE, sizeof *v->chosen * most);
     v->gone = mem_alloc(MEM_ENGINE, sizeof *v->gone * most);
@@ -230,6 +255,8 @@ void insert_free(struct vectors *v)
     mem_free(MEM_ENGINE, v->chosen, sizeof *v->chosen * most);
     mem_free(MEM_ENGINE, v->gone, sizeof *v->gone * most);
     mem_free(MEM_ENGINE, v->keys, sizeof *v->keys * v->keys_cap);
+    mem_free(MEM_ENGINE, v->links, sizeof *v->links * most);
+    mem_free(MEM_ENGINE, v->recent, sizeof *v->recent * RECENT_MAX);
     beam_free(&v->build.beam);
     seen_free(&v->build.seen);
 }

@@ -4,6 +4,7 @@
 
 #include "engines/search/vector/vector.h"
 
+/* These three are for a graph with one member. */
 uint32_t vectors_top_level(const struct vectors *v);
 /* On how many levels the document has links; 0: it is no node of the graph. */
 uint32_t vectors_levels(const struct vectors *v, uint32_t doc);
@@ -15,7 +16,7 @@ bool vectors_free_slice(struct vectors *v, uint32_t *cursor, uint32_t max);
 #define TRACE_STEPS_MAX 512u
 /* A node that a search has compared with its query. */
 struct vector_step {
-    uint32_t doc, layer;
+    uint32_t doc, seat, layer;
     int32_t
         from; /* The step whose link led here, or that the search came down from; -1 for an entry point. */
     float distance; /* Estimated from the node's code. */

@@ -3,7 +3,10 @@
  * that go: choosing all anew found less.
  *
  * Choosing links for their directions can leave a node to which nobody links. So now and then all are visited from the entry,
- * and who was not reached is tied to those that were. */
+ * and who was not reached is tied to those that were.
+ *
+ * One member at a time does a step, for the nodes of all, while the others search and link. So a repair waits twice for those who
+ * began before: after marking, since they may still link to a marked node, and before freeing, since they may still visit one. */
 #include "engines/search/vector/graph.h"
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
@@ -11,12 +14,12 @@
 #define REPAIR_DEAD_MIN 64u
 #define STEP_NODES 16u
 
-bool repair_wanted(const struct vectors *v)
+static bool repair_wanted(const struct vectors *v)
 {
-    if (v->repair.stage != REPAIR_IDLE) return true;
-    if (v->dead > 0 && v->linked == 0) return true;
-    if (v->dead >= REPAIR_DEAD_MIN && v->dead > v->linked / 8) return true;
-    return v->tail_count == 0 && v->unproven > v->linked / 64;
+    uint32_t dead = v->graph->dead, linked = v->graph->linked;
+    if (dead > 0 && linked == 0) return true;
+    if (dead >= REPAIR_DEAD_MIN && dead > linked / 8) return true;
+    return v->tail_count == 0 && v->graph->unproven > linked / 64;
 }
 
 void repair_free(struct repair *r)
@@ -39,19 +42,20 @@ static uint32_t heirs(struct vectors *v, uint32_t id, uint32_t level, const uint
     struct probe p = graph_probe(v, id, 0);
     struct nearest near = {.items = v->keys, .cap = v->keys_cap, .want = v->keys_cap - 1};
     uint32_t own_count, count;
-    const uint32_t *own = links_of(v, store_node(&v->store, id), level, &own_count);
+    const node_link *own = links_of(v, store_node(&v->store, id), level, &own_count);
     seen_clear(&w->seen, v);
     (void)seen_add(&w->seen, id);
     for (uint32_t i = 0; i < own_count; i++)
         (void)seen_add(&w->seen, own[i]);
     for (uint32_t i = 0; i < gone_count; i++) {
-        const uint32_t *links = links_of(v, store_node(&v->store, gone[i]), level, &count);
+        const node_link *links = links_of(v, store_node(&v->store, gone[i]), level, &count);
         for (uint32_t at = 0; at < count; at++) {
-            const struct node *n = store_node(&v->store, links[at]);
-            if (seen_add(&w->seen, links[at]) || n->state != NODE_LINKED) continue;
+            uint32_t other = links[at];
+            const struct node *n = store_node(&v->store, other);
+            if (seen_add(&w->seen, other) || n->state != NODE_LINKED) continue;
             float distance;
             graph_distances(v, &p, &n, 1, &distance);
-            nearest_push(&near, near_key(distance, links[at]));
+            nearest_push(&near, near_key(distance, other));
         }
     }
     nearest_sort(&near);
@@ -61,19 +65,17 @@ static uint32_t heirs(struct vectors *v, uint32_t id, uint32_t level, const uint
 static void mend(struct vectors *v, uint32_t id, uint32_t level)
 {
     struct node *n = store_node(&v->store, id);
-    uint32_t count, kept = 0, gone_count = 0;
-    uint32_t *links = links_of(v, n, level, &count), *gone = v->gone;
+    uint32_t *links = v->links, count = links_read(v, n, level, links), kept = 0, gone_count = 0;
     for (uint32_t i = 0; i < count; i++)
-        if (!stays(v, links[i])) gone[gone_count++] = links[i];
+        if (stays(v, links[i]))
+            links[kept++] = links[i];
+        else
+            v->gone[gone_count++] = links[i];
     if (gone_count == 0) return;
-    for (uint32_t i = 0; i < count; i++)
-        if (stays(v, links[i])) links[kept++] = links[i];
-    links_set_count(v, n, level, kept);
-    if (n->state != NODE_LINKED) return;
-    uint32_t keys_count = heirs(v, id, level, gone, gone_count);
-    uint32_t chosen = graph_choose(v, v->keys, keys_count, links, kept, count);
-    if (level == 0) graph_know(v, links + kept, chosen - kept, 1);
-    links_set_count(v, n, level, chosen);
+    if (n->state == NODE_LINKED)
+        kept =
+            graph_choose(v, v->keys, heirs(v, id, level, v->gone, gone_count), links, kept, count);
+    links_write(v, n, level, links, kept);
 }
 
 /* ---- removed nodes */
@@ -81,25 +83,34 @@ static void mend(struct vectors *v, uint32_t id, uint32_t level)
 static void mend_node(struct vectors *v, uint32_t id)
 {
     struct node *n = store_node(&v->store, id);
-    if (n->state != NODE_LINKED && n->state != NODE_DEAD) return;
-    for (uint32_t level = 0; level <= n->level; level++)
+    uint8_t state = n->state;
+    if (state != NODE_LINKED && state != NODE_DEAD) return;
+    node_lock(n);
+    for (uint32_t level = 0; level <= node_level(n); level++)
         mend(v, id, level);
-    uint32_t best = v->repair.best;
-    if (best == NO_NODE || n->level > store_node(&v->store, best)->level) v->repair.best = id;
+    node_unlock(n);
+    if (state != NODE_LINKED) return;
+    pthread_mutex_lock(&v->graph->lock);
+    heir_offer(v, id);
+    pthread_mutex_unlock(&v->graph->lock);
 }
 
 /* Before any of them is used again: their links count no more. */
 static void part_node(struct vectors *v, uint32_t id)
 {
-    if (store_node(&v->store, id)->state == NODE_LEFT) graph_unlink(v, id);
+    struct node *n = store_node(&v->store, id);
+    if (n->state == NODE_LEFT) links_write(v, n, 0, NULL, 0);
 }
 
 static void free_node(struct vectors *v, uint32_t id)
 {
     struct node *n = store_node(&v->store, id);
     if (n->state != NODE_LEFT) return;
-    node_give(v, id);
-    v->dead--;
+    v->graph->dead--;
+    pthread_mutex_lock(&v->graph->lock);
+    n->state = NODE_SPENT;
+    chore_add(v, id);
+    pthread_mutex_unlock(&v->graph->lock);
 }
 
 static void mark_node(struct vectors *v, uint32_t id)
@@ -108,41 +119,53 @@ static void mark_node(struct vectors *v, uint32_t id)
     if (n->state == NODE_DEAD) n->state = NODE_LEFT;
 }
 
+static void forget_heir(struct graph *g)
+{
+    pthread_mutex_lock(&g->lock);
+    g->heir = NO_NODE;
+    pthread_mutex_unlock(&g->lock);
+}
+
 /* The entry goes, too: walks begin at the highest that stays. */
 static void move_entry(struct vectors *v)
 {
-    uint32_t best = v->repair.best;
-    if (stays(v, v->entry)) return;
-    v->entry = best;
-    v->top = best == NO_NODE ? 0 : store_node(&v->store, best)->level;
+    struct graph *g = v->graph;
+    pthread_mutex_lock(&g->lock);
+    if (g->entry != NO_NODE && !stays(v, g->entry)) g->entry = g->heir;
+    pthread_mutex_unlock(&g->lock);
 }
 
 /* ---- who can be reached */
 
 static void begin_reach(struct vectors *v)
 {
-    seen_clear(&v->repair.reached, v);
-    seen_clear(&v->repair.followed, v);
-    if (v->entry != NO_NODE) (void)seen_add(&v->repair.reached, v->entry);
-    v->repair.moved = false;
-    v->unproven = 0;
+    seen_clear(&v->graph->repair.reached, v);
+    seen_clear(&v->graph->repair.followed, v);
+    seen_grow(&v->graph->repair.followed, v->graph->repair.reached.words);
+    uint32_t entry = v->graph->entry;
+    if (entry / 64 < v->graph->repair.reached.words)
+        (void)seen_add(&v->graph->repair.reached, entry);
+    v->graph->repair.moved = false;
+    v->graph->unproven = 0;
 }
 
 static void follow(struct vectors *v, uint32_t id)
 {
-    struct repair *r = &v->repair;
+    struct repair *r = &v->graph->repair;
     uint32_t count;
-    const uint32_t *links = links_of(v, store_node(&v->store, id), 0, &count);
+    const node_link *links = links_of(v, store_node(&v->store, id), 0, &count);
     (void)seen_add(&r->followed, id);
-    for (uint32_t i = 0; i < count; i++)
-        if (links[i] / 64 < r->reached.words) (void)seen_add(&r->reached, links[i]);
+    for (uint32_t i = 0; i < count; i++) {
+        uint32_t other = links[i];
+        if (other / 64 < r->reached.words) (void)seen_add(&r->reached, other);
+    }
     r->moved = true;
 }
 
 /* Follows some of those that were reached. False: all were. */
 static bool reach(struct vectors *v)
 {
-    struct repair *r = &v->repair;
+    struct repair *r = &v->graph->repair;
     for (uint32_t left = STEP_NODES; left > 0;) {
         if (r->at == r->reached.words) {
             if (!r->moved) return false;
@@ -162,7 +185,8 @@ static bool reach(struct vectors *v)
 
 static void tie_node(struct vectors *v, uint32_t id)
 {
-    if (id / 64 >= v->repair.reached.words || seen_has(&v->repair.reached, id)) return;
+    if (id / 64 >= v->graph->repair.reached.words || seen_has(&v->graph->repair.reached, id))
+        return;
     if (store_node(&v->store, id)->state == NODE_LINKED) graph_relink(v, id);
 }
 
@@ -173,9 +197,9 @@ static bool pass(struct vectors *v, void (*each)(struct vectors *v, uint32_t id)
 {
     uint64_t until = v->compared + STEP_NODES;
     for (uint32_t i = 0; i < STEP_NODES && v->compared <= until; i++) {
-        uint32_t id = store_next(&v->store, v->repair.at);
+        uint32_t id = store_next(&v->store, v->graph->repair.at);
         if (id == NO_NODE) return false;
-        v->repair.at = id + 1;
+        v->graph->repair.at = id + 1;
         each(v, id);
     }
     return true;
@@ -183,41 +207,96 @@ static bool pass(struct vectors *v, void (*each)(struct vectors *v, uint32_t id)
 
 static void enter(struct vectors *v, enum repair_stage stage)
 {
-    v->repair.stage = stage;
-    v->repair.at = 0;
+    struct graph *g = v->graph;
+    v->graph->repair.stage = stage;
+    v->graph->repair.at = 0;
+    bool awaits = stage == REPAIR_AWAIT_INSERTS || stage == REPAIR_AWAIT_WALKS;
+    if (awaits) g->epoch++;
+    g->awaits = awaits ? v->store.seat + 1 : 0;
+    if (stage == REPAIR_MEND) forget_heir(g);
     if (stage == REPAIR_REACH) begin_reach(v);
-    if (stage == REPAIR_IDLE) repair_free(&v->repair);
+    if (stage == REPAIR_IDLE) repair_free(&v->graph->repair);
 }
 
-void repair_step(struct vectors *v)
+static bool must_wait(const struct graph *g)
 {
-    v->compared += STEP_NODES;
-    switch (v->repair.stage) {
+    return g->awaits != 0 && g->readers[(g->epoch + 1) % 2] > 0;
+}
+
+/* Returns true while the stage has more to do. */
+static bool run_stage(struct vectors *v)
+{
+    switch (v->graph->repair.stage) {
     case REPAIR_IDLE:
-        v->repair.best = NO_NODE;
-        enter(v, v->dead > 0 ? REPAIR_MARK : REPAIR_REACH);
-        return;
+        return false;
     case REPAIR_MARK:
-        if (!pass(v, mark_node)) enter(v, REPAIR_MEND);
-        return;
+        return pass(v, mark_node);
+    case REPAIR_AWAIT_INSERTS:
+    case REPAIR_AWAIT_WALKS:
+        return must_wait(v->graph);
     case REPAIR_MEND:
-        if (pass(v, mend_node)) return;
+        if (pass(v, mend_node)) return true;
         move_entry(v);
-        enter(v, REPAIR_PART);
-        return;
+        return false;
     case REPAIR_PART:
-        if (!pass(v, part_node)) enter(v, REPAIR_FREE);
-        return;
+        return pass(v, part_node);
     case REPAIR_FREE:
-        if (!pass(v, free_node)) enter(v, REPAIR_REACH);
-        return;
+        return pass(v, free_node);
     case REPAIR_REACH:
-        if (!reach(v)) enter(v, REPAIR_TIE);
-        return;
+        return reach(v);
     case REPAIR_TIE:
-        if (pass(v, tie_node)) return;
+        if (pass(v, tie_node)) return true;
         strays_sift(v);
-        enter(v, REPAIR_IDLE);
-        return;
+        return false;
     }
+    return false;
+}
+
+/* Returns true while the repair goes on. */
+static bool repair_step(struct vectors *v)
+{
+    enum repair_stage stage = v->graph->repair.stage;
+    v->compared += STEP_NODES;
+    insert_prepare(v);
+    if (run_stage(v)) return true;
+    if (stage == REPAIR_IDLE && v->graph->dead == 0) stage = REPAIR_FREE;
+    enter(v, stage == REPAIR_TIE ? REPAIR_IDLE : stage + 1);
+    return stage != REPAIR_TIE;
+}
+
+/* ---- whose turn it is */
+
+bool upkeep_try_hold(struct graph *g)
+{
+    return !atomic_exchange(&g->upkeep_is_held, true);
+}
+
+void upkeep_release(struct graph *g)
+{
+    g->upkeep_is_held = false;
+}
+
+/* Whoever holds the upkeep asks this again after releasing it, so the others need not wait for it. */
+static bool has_upkeep(const struct vectors *v)
+{
+    const struct graph *g = v->graph;
+    return (g->upkeep_is_open ? !must_wait(g) : repair_wanted(v) || sample_wanted(v)) &&
+           g->restore_stage == RESTORE_NONE && !g->is_closed;
+}
+
+bool upkeep_wanted(const struct vectors *v)
+{
+    return has_upkeep(v) && !v->graph->upkeep_is_held;
+}
+
+bool upkeep_step(struct vectors *v)
+{
+    struct graph *g = v->graph;
+    if (!upkeep_wanted(v) || !upkeep_try_hold(g)) return false;
+    if (has_upkeep(v)) {
+        bool repairs = g->upkeep_is_open ? g->sample.plan == NULL : repair_wanted(v);
+        g->upkeep_is_open = repairs ? repair_step(v) : sample_step(v);
+    }
+    upkeep_release(g);
+    return true;
 }

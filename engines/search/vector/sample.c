@@ -1,79 +1,106 @@
 /* engines/search/vector/sample.c: how good the graph is. When a quarter of the vectors has changed and nothing waits to be linked,
- * some stored vectors are searched for twice, exactly and in the graph. Runs in the owner's background slices. */
+ * the graph is walked for some stored vectors. The sample counts how many of the nearest codes, found by comparing all, the walk
+ * has met. It is part of the upkeep, so any member may take the next step. */
 #include "engines/search/vector/graph.h"
 #include "shard/base/rng.h"
 
 #define QUERIES 24u
 #define NEAREST 10u
 #define STEP_US 10u
+#define BATCH 64u
 
 bool sample_wanted(const struct vectors *v)
 {
-    if (!v->opts.samples_recall) return false;
-    if (v->sample.search != NULL || v->sample.asked > 0) return true;
-    return v->entry != NO_NODE && v->count > v->few &&
-           v->changes - v->sample.changes > v->count / 4;
+    const struct graph *g = v->graph;
+    uint64_t then = g->sample.changes;
+    return v->opts.samples_recall && v->tail_count == 0 && v->count > 0 && g->entry != NO_NODE &&
+           g->count > v->few && g->changes - then > g->count / 4;
 }
 
 void sample_stop(struct vectors *v)
 {
-    vector_search_free(v->sample.search);
-    v->sample.search = NULL;
+    struct sample *s = &v->graph->sample;
+    if (s->plan == NULL) return;
+    vector_plan_stop(v, s->plan);
+    vector_plan_free(s->plan);
+    nearest_free(&s->nearest);
+    s->plan = NULL;
 }
 
 double vectors_recall(const struct vectors *v)
 {
-    return v->sample.changes == 0 || v->count <= v->few ? 1 : v->sample.recall;
+    const struct graph *g = v->graph;
+    return g->sample.changes == 0 || g->count <= v->few ? 1 : g->sample.recall;
 }
 
-/* The document itself is among the hits, and does not count. */
-static void begin_search(struct vectors *v, bool walks)
+static void end_sample(struct vectors *v)
 {
-    struct sample *s = &v->sample;
-    if (store_find(&v->store, s->doc) == NO_NODE) return;
-    const struct vector_query q = {.blob = v->opts.blob_of(v->opts.ctx, s->doc),
-                                   .k = NEAREST + 1,
-                                   .ef = v->opts.ef,
-                                   .exact = !walks,
-                                   .blob_of = v->opts.blob_of,
-                                   .ctx = v->opts.ctx};
-    s->walks = walks;
-    if (vector_search_new(v, &q, &s->search) != RC_OK) s->search = NULL;
+    struct sample *s = &v->graph->sample;
+    s->recall = s->wanted > 0 ? (double)s->found / s->wanted : vectors_recall(v);
+    s->changes = v->graph->changes;
+    s->asked = s->found = s->wanted = 0;
 }
 
+/* The query is one of this member's vectors, since it can read no others. */
 static void next_query(struct vectors *v)
 {
-    struct sample *s = &v->sample;
+    struct sample *s = &v->graph->sample;
+    struct rng r;
     if (s->asked == QUERIES || v->count == 0) {
-        double recall = s->wanted > 0 ? (double)s->found / s->wanted : vectors_recall(v);
-        *s = (struct sample){.changes = v->changes, .recall = recall};
+        end_sample(v);
         return;
     }
-    struct rng r;
-    rng_seed(&r, v->changes + s->asked++);
-    uint32_t chunk = (uint32_t)rng_below(&r, v->store.chunks_count);
-    uint32_t used = chunk + 1 < v->store.chunks_count ? v->store.per_chunk : v->store.used;
-    s->doc = store_doc(&v->store, (chunk << v->store.shift) + (uint32_t)rng_below(&r, used));
-    begin_search(v, false);
+    rng_seed(&r, v->graph->changes + s->asked++);
+    s->node = store_own(&v->store, (uint32_t)rng_below(&r, store_own_count(&v->store)));
+    if (!node_has_doc(store_node(&v->store, s->node))) return;
+    const struct vector_query q = {.blob =
+                                       v->opts.blob_of(v->opts.ctx, store_doc(&v->store, s->node)),
+                                   .k = NEAREST + 1,
+                                   .ef = v->opts.ef};
+    if (vector_plan_new(v, &q, &s->plan) != RC_OK) return;
+    s->nearest = (struct nearest){.want = NEAREST};
+    s->at = 0;
+    vector_plan_walk(v, s->plan, &q, NULL);
 }
 
-void sample_step(struct vectors *v)
+/* Returns false when all linked nodes are compared. The query's own node does not count. */
+static bool compare_some(struct vectors *v, struct sample *s)
 {
-    struct sample *s = &v->sample;
+    const struct node *nodes[BATCH];
+    uint32_t ids[BATCH], count = 0;
+    float distances[BATCH];
+    for (uint32_t i = 0; i < BATCH && (s->at = store_next(&v->store, s->at)) != NO_NODE; i++) {
+        nodes[count] = store_node(&v->store, ids[count] = s->at++);
+        count += nodes[count]->state == NODE_LINKED && ids[count] != s->node;
+    }
+    if (count > 0) graph_distances(v, &s->plan->walk.probe, nodes, count, distances);
+    for (uint32_t i = 0; i < count; i++)
+        nearest_push(&s->nearest, near_key(distances[i], ids[i]));
+    return s->at != NO_NODE;
+}
+
+/* What is as near as the last of the nearest counts. A search that does not walk is exact. */
+static void count_found(struct sample *s)
+{
+    const struct beam *b = &s->plan->walk.beam;
+    uint32_t found = s->plan->stage == PLAN_HAS_WALKED ? 0 : s->nearest.count;
+    for (uint32_t i = 0; i < b->count && found < s->nearest.count; i++)
+        found += (b->items[i] & BEAM_HIDDEN) == 0 && beam_node(b->items[i]) != s->node &&
+                 near_distance(b->items[i]) <= near_distance(s->nearest.items[0]);
+    s->found += found;
+    s->wanted += s->nearest.count;
+}
+
+bool sample_step(struct vectors *v)
+{
+    struct sample *s = &v->graph->sample;
     v->compared += 16;
-    if (s->search == NULL) {
+    if (s->plan == NULL) {
         next_query(v);
-        return;
+    } else if (!vector_plan_step(v, s->plan, STEP_US) &&
+               (s->plan->stage != PLAN_HAS_WALKED || !compare_some(v, s))) {
+        count_found(s);
+        sample_stop(v);
     }
-    if (vector_search_step(s->search, STEP_US)) return;
-    uint32_t count;
-    const struct vector_hit *hits = vector_search_hits(s->search, &count);
-    for (uint32_t i = 0; i < count; i++) {
-        if (!s->walks) s->farthest = hits[i].distance;
-        if (!s->walks || hits[i].doc == s->doc) continue;
-        s->found += hits[i].distance <= s->farthest;
-        s->wanted++;
-    }
-    sample_stop(v);
-    if (!s->walks) begin_search(v, true);
+    return s->plan != NULL;
 }

@@ -3,7 +3,8 @@
  *
  * The vectors wait in the tail meanwhile. A first pass checks the records and counts those whose vector is there, a second takes
  * these out of the tail, a third gives them their links, and a fourth looks for those that few link to. Until the end the graph
- * has no entry, so searches look at all vectors. */
+ * has no entry, so searches look at all vectors. Every member makes each pass over all records, for its own vectors, and the
+ * last one to finish a pass wakes the others for the next. */
 #include "engines/search/vector/saved.h"
 
 #include "engines/search/vector/graph.h"
@@ -24,26 +25,35 @@ head { /* of a record; then the name, and for each level a count of 16 bits and 
 
 bool vectors_have_graph(const struct vectors *v)
 {
-    return v->entry != NO_NODE;
+    return v->graph->entry != NO_NODE;
+}
+
+uint32_t vectors_linked(const struct vectors *v)
+{
+    return v->graph->linked;
 }
 
 bool vectors_save(const struct vectors *v, uint32_t *cursor, uint32_t most, vector_name_of *name_of,
                   struct buf *out)
 {
-    for (uint32_t id; (id = store_next(&v->store, *cursor)) != NO_NODE; *cursor = id + 1) {
+    for (; *cursor < store_own_count(&v->store); ++*cursor) {
+        uint32_t id = store_own(&v->store, *cursor);
         struct node *n = store_node(&v->store, id);
+        uint8_t state = n->state;
         if (most-- == 0) return true;
-        if (n->state != NODE_LINKED && n->state != NODE_DEAD && n->state != NODE_LEFT) continue;
-        bool lives = n->state == NODE_LINKED;
+        if (state != NODE_LINKED && state != NODE_DEAD && state != NODE_LEFT) continue;
+        bool lives = node_has_doc(n);
         struct bytes name = lives ? name_of(v->opts.ctx, store_doc(&v->store, id)) : BYTES_LIT("");
         const struct head h = {id, store_rest(&v->store, n)->print,
-                               lives ? (uint32_t)name.len : NO_NAME, n->level, n->has_floats};
+                               lives ? (uint32_t)name.len : NO_NAME, (uint8_t)node_level(n),
+                               node_has_floats(n)};
         buf_add(out, &h, sizeof h);
         buf_add_bytes(out, name);
-        for (uint32_t level = 0, count; level <= n->level; level++) {
-            const uint32_t *links = links_of(v, n, level, &count);
+        for (uint32_t level = 0, count; level <= h.level; level++) {
+            const node_link *links = links_of(v, n, level, &count);
             buf_add(out, &(uint16_t){(uint16_t)count}, sizeof(uint16_t));
-            buf_add(out, links, count * sizeof *links);
+            for (uint32_t i = 0; i < count; i++)
+                buf_add(out, &(uint32_t){links[i]}, sizeof(uint32_t));
         }
     }
     return false;
@@ -58,18 +68,20 @@ struct saved_node {
 };
 
 struct saved_id {
-    uint64_t at; /* of its record, plus 1; 0: there is none */
-    uint32_t node;
+    _Atomic uint64_t at;   /* of its first record, plus 1; 0: there is none */
+    _Atomic uint32_t node; /* plus 1; 0: no member has its vector */
 };
 
 struct restore {
-    enum { COUNTS, CLAIMS, LINKS, STRAYS } stage;
     struct buf records;
     vector_doc_of *doc_of;
-    size_t at;
-    uint64_t count, kept;
-    uint32_t ids_count, entry;
+    uint32_t linked;
+    uint64_t count; /* The first member finds these two. */
+    uint32_t ids_count;
     struct saved_id *ids;
+    uint64_t kept; /* These are changed under the graph's lock. */
+    uint32_t finished;
+    bool is_damaged;
 };
 
 static bool take(struct bytes *from, size_t len, struct bytes *out)
@@ -103,7 +115,7 @@ static bool read_record(const struct restore *r, size_t *at, struct saved_node *
 static uint32_t node_for(const struct vectors *v, const struct saved_node *s)
 {
     uint32_t doc =
-        s->head.name_len == NO_NAME ? UINT32_MAX : v->restore->doc_of(v->opts.ctx, s->name);
+        s->head.name_len == NO_NAME ? UINT32_MAX : v->graph->restore->doc_of(v->opts.ctx, s->name);
     uint32_t id = doc == UINT32_MAX ? NO_NODE : store_find(&v->store, doc);
     if (id == NO_NODE) return NO_NODE;
     const struct node *n = store_node(&v->store, id);
@@ -112,18 +124,22 @@ static uint32_t node_for(const struct vectors *v, const struct saved_node *s)
 
 static void claim(struct vectors *v, const struct saved_node *s, size_t at)
 {
-    struct restore *r = v->restore;
-    if (r->ids[s->head.id].at != 0) return;
-    uint32_t id = node_for(v, s);
-    r->ids[s->head.id] = (struct saved_id){.at = at + 1, .node = id};
+    struct saved_id *saved = &v->graph->restore->ids[s->head.id];
+    if (saved->at == 0) saved->at = at + 1; /* All members come to the same record first. */
+    uint32_t id = saved->at == at + 1 ? node_for(v, s) : NO_NODE;
     if (id == NO_NODE) return;
     struct node *n = store_node(&v->store, id);
+    saved->node = id + 1;
     tail_remove(v, id);
-    n->state = NODE_LINKED;
-    v->linked++;
+    v->departures += RECENT_MAX + 1; /* A search that walked before this has to scan. */
+    v->restored++;
     graph_raise(v, n, s->head.level);
     if (s->head.has_floats) (void)floats_fetch(v, n);
-    if (r->entry == NO_NODE || n->level > store_node(&v->store, r->entry)->level) r->entry = id;
+    pthread_mutex_lock(&v->graph->lock);
+    n->state = NODE_LINKED;
+    v->graph->linked++;
+    heir_offer(v, id);
+    pthread_mutex_unlock(&v->graph->lock);
 }
 
 /* NULL: the link names no record. */
@@ -136,31 +152,22 @@ static const struct saved_id *target_of(const struct restore *r, struct bytes li
 
 static bool add_link(struct vectors *v, uint32_t id, uint32_t level, const struct saved_id *to)
 {
-    struct node *n = store_node(&v->store, id);
-    uint32_t count, *links = links_of(v, n, level, &count);
-    if (to == NULL || to->node == NO_NODE || to->node == id || count == links_most(v, level) ||
-        store_node(&v->store, to->node)->level < level)
-        return false;
-    for (uint32_t i = 0; i < count; i++)
-        if (links[i] == to->node) return false;
-    links[count] = to->node;
-    links_set_count(v, n, level, count + 1);
-    if (level == 0) graph_know(v, &to->node, 1, 1);
-    return true;
+    uint32_t other = to != NULL ? to->node - 1 : NO_NODE;
+    return other != NO_NODE && other != id && node_level(store_node(&v->store, other)) >= level &&
+           links_add(v, store_node(&v->store, id), level, other);
 }
 
 /* In the place of a node that is gone comes the first of its neighbours that is not linked yet. */
 static void restore_links(struct vectors *v, uint32_t id, uint32_t level, struct bytes links)
 {
-    const struct restore *r = v->restore;
+    const struct restore *r = v->graph->restore;
     for (size_t i = 0; i < links.len / sizeof id; i++)
         (void)add_link(v, id, level, target_of(r, links, i));
     for (size_t i = 0; i < links.len / sizeof id; i++) {
         const struct saved_id *to = target_of(r, links, i);
         struct saved_node gone;
         size_t at = to != NULL ? to->at - 1 : 0;
-        if (to == NULL || to->node != NO_NODE || !read_record(r, &at, &gone) ||
-            gone.head.level < level)
+        if (to == NULL || to->node != 0 || !read_record(r, &at, &gone) || gone.head.level < level)
             continue;
         for (size_t j = 0; j < gone.links[level].len / sizeof id; j++)
             if (add_link(v, id, level, target_of(r, gone.links[level], j))) break;
@@ -170,63 +177,98 @@ static void restore_links(struct vectors *v, uint32_t id, uint32_t level, struct
 
 static void restore_one(struct vectors *v, const struct saved_node *s, size_t at)
 {
-    struct restore *r = v->restore;
-    if (r->stage == COUNTS) {
+    struct restore *r = v->graph->restore;
+    enum restore_stage stage = v->graph->restore_stage;
+    if (stage == RESTORE_COUNTS) {
+        v->restore_kept += node_for(v, s) != NO_NODE;
+        if (v->store.seat > 0) return;
         r->count++;
-        r->kept += node_for(v, s) != NO_NODE;
         if (s->head.id >= r->ids_count) r->ids_count = s->head.id + 1;
         return;
     }
-    if (r->stage == CLAIMS) claim(v, s, at);
-    uint32_t id = r->ids[s->head.id].at == at + 1 ? r->ids[s->head.id].node : NO_NODE;
-    for (uint32_t level = 0; id != NO_NODE && r->stage == LINKS && level <= s->head.level; level++)
+    if (stage == RESTORE_CLAIMS) claim(v, s, at);
+    uint32_t id = r->ids[s->head.id].at == at + 1 ? r->ids[s->head.id].node - 1 : NO_NODE;
+    if (id == NO_NODE || store_seat(&v->store, id) != v->store.seat) return;
+    for (uint32_t level = 0; stage == RESTORE_LINKS && level <= s->head.level; level++)
         restore_links(v, id, level, s->links[level]);
-    if (id == NO_NODE || r->stage != STRAYS) return;
-    const struct node *n = store_node(&v->store, id);
-    if (n->state == NODE_LINKED && n->known <= 1) stray_add(v, id);
+    if (stage == RESTORE_STRAYS && store_node(&v->store, id)->known <= 1) stray_add(v, id);
 }
 
-/* A pass is through. False: so is the restore. */
-static bool next_stage(struct vectors *v)
+/* All members have finished a pass. Returns the next. */
+static enum restore_stage next_stage(struct graph *g)
 {
-    struct restore *r = v->restore;
-    if (r->stage == STRAYS) {
-        v->entry = r->entry;
-        v->top = r->entry == NO_NODE ? 0 : store_node(&v->store, r->entry)->level;
-        v->unproven = v->linked; /* the repair sees to it that all can be reached */
-        v->restored = v->linked;
-        return false;
+    struct restore *r = g->restore;
+    if (g->restore_stage == RESTORE_STRAYS) {
+        g->entry = g->heir;
+        g->unproven = g->linked; /* the repair sees to it that all can be reached */
+        return RESTORE_NONE;
     }
-    r->at = 0;
-    if (r->stage++ != COUNTS) return true;
-    if ((double)r->kept < KEPT_SHARE_MIN * (double)r->count || r->ids_count > 64 * r->count + 65536)
-        return false;
+    if (g->restore_stage != RESTORE_COUNTS) return g->restore_stage + 1;
+    uint64_t nodes = r->count > r->linked ? r->count : r->linked;
+    if (r->is_damaged || (double)r->kept < KEPT_SHARE_MIN * (double)nodes ||
+        r->ids_count > 64 * r->count + 65536)
+        return RESTORE_NONE;
     r->ids = mem_zalloc(MEM_ENGINE, r->ids_count * sizeof *r->ids);
-    return true;
+    return RESTORE_CLAIMS;
+}
+
+/* The caller holds the graph's lock. */
+static void enter_stage(struct graph *g, enum restore_stage stage)
+{
+    if (stage == RESTORE_NONE) restore_free(g);
+    g->restore_stage = stage;
+    g->restore_turn++;
+    graph_wake_all(g);
+}
+
+static void finish_pass(struct vectors *v, bool is_damaged)
+{
+    struct graph *g = v->graph;
+    struct restore *r = g->restore;
+    pthread_mutex_lock(&g->lock);
+    v->restore_turn = g->restore_turn;
+    r->kept += v->restore_kept;
+    v->restore_at = v->restore_kept = 0;
+    r->is_damaged |= is_damaged;
+    if (++r->finished % g->seats == 0) enter_stage(g, next_stage(g));
+    pthread_mutex_unlock(&g->lock);
+}
+
+/* A stage ends only when this member has finished it, so a true answer stays true. */
+bool restore_wanted(const struct vectors *v)
+{
+    if (v->graph->restore_stage == RESTORE_NONE) return false;
+    pthread_mutex_lock(&v->graph->lock);
+    bool wanted =
+        v->graph->restore_stage != RESTORE_NONE && v->restore_turn != v->graph->restore_turn;
+    pthread_mutex_unlock(&v->graph->lock);
+    return wanted;
 }
 
 void restore_step(struct vectors *v)
 {
-    struct restore *r = v->restore;
-    bool goes_on = true;
-    for (uint32_t i = 0; goes_on && i < STEP_RECORDS; i++) {
+    const struct restore *r = v->graph->restore;
+    centre_choose(v);
+    for (uint32_t i = 0; i < STEP_RECORDS; i++) {
         struct saved_node s;
-        size_t at = r->at;
+        size_t at = v->restore_at;
         v->compared += 4;
-        goes_on = at == r->records.len ? next_stage(v) : read_record(r, &r->at, &s);
-        if (goes_on && at < r->records.len) restore_one(v, &s, at);
+        if (at == r->records.len || !read_record(r, &v->restore_at, &s)) {
+            finish_pass(v, at < r->records.len);
+            return;
+        }
+        restore_one(v, &s, at);
     }
-    if (!goes_on) restore_free(v);
 }
 
-void restore_free(struct vectors *v)
+void restore_free(struct graph *g)
 {
-    struct restore *r = v->restore;
+    struct restore *r = g->restore;
     if (r == NULL) return;
     buf_free(&r->records);
     mem_free(MEM_ENGINE, r->ids, r->ids_count * sizeof *r->ids);
     mem_free(MEM_ENGINE, r, sizeof *r);
-    v->restore = NULL;
+    g->restore = NULL;
 }
 
 void vectors_hold(struct vectors *v, bool on)
@@ -234,16 +276,21 @@ void vectors_hold(struct vectors *v, bool on)
     v->is_held = on;
 }
 
-void vectors_restore(struct vectors *v, struct buf *records, vector_doc_of *doc_of)
+void vectors_restore(struct vectors *v, struct buf *records, uint32_t linked, vector_doc_of *doc_of)
 {
-    v->is_held = false;
-    if (v->entry == NO_NODE && v->restore == NULL && v->is_centred && !v->opts.flat &&
-        records->len > 0) {
-        v->restore = mem_alloc(MEM_ENGINE, sizeof *v->restore);
-        *v->restore = (struct restore){.records = *records, .doc_of = doc_of, .entry = NO_NODE};
+    struct graph *g = v->graph;
+    pthread_mutex_lock(&g->lock);
+    bool is_idle = g->entry == NO_NODE && g->linked == 0 && g->dead == 0 && g->unproven == 0 &&
+                   g->readers[0] + g->readers[1] == 0 && !g->upkeep_is_open && g->restore == NULL;
+    if (is_idle && vectors_team_is_whole(v) && g->is_centred && !v->opts.flat && records->len > 0) {
+        g->restore = mem_alloc(MEM_ENGINE, sizeof *g->restore);
+        *g->restore = (struct restore){.records = *records, .doc_of = doc_of, .linked = linked};
+        g->heir = NO_NODE;
+        enter_stage(g, RESTORE_COUNTS);
     } else {
         buf_free(records);
     }
+    pthread_mutex_unlock(&g->lock);
     buf_init(records, MEM_ENGINE);
 }
 

@@ -7,20 +7,22 @@
 #include "engines/search/vector/vector.h"
 #include "shard/base/buf.h"
 
-/* Both get vector_opts.ctx. */
+/* Both get vector_opts.ctx of the member that calls them. */
 typedef struct bytes vector_name_of(void *ctx, uint32_t doc);
 typedef uint32_t vector_doc_of(void *ctx, struct bytes name); /* UINT32_MAX: there is none */
 
 bool vectors_have_graph(const struct vectors *v);
-/* Appends the records of up to `most` nodes. *cursor is 0 at first; vectors may come and go between two calls. True: there are
+uint32_t vectors_linked(const struct vectors *v); /* The nodes of all members. */
+/* Appends the records of up to `most` of this member's nodes. *cursor is 0 at first; vectors may come and go between two calls. True: there are
  * more. */
 bool vectors_save(const struct vectors *v, uint32_t *cursor, uint32_t most, vector_name_of *name_of,
                   struct buf *out);
-/* While it is on, nothing is linked: saved links are expected. */
+/* While it is on, this member links nothing: saved links are expected. */
 void vectors_hold(struct vectors *v, bool on);
-/* Takes the records, which may be any bytes, and ends the hold. vectors_work() makes a graph of them, unless there is one already,
- * or they are damaged, or too few of their vectors are still there. */
-void vectors_restore(struct vectors *v, struct buf *records, vector_doc_of *doc_of);
+/* Takes the records of all members, which may be any bytes, of a graph that had so many linked nodes. The members' vectors_work()
+ * makes a graph of them, unless there is one already, or they are damaged, or too few of their vectors are still there. */
+void vectors_restore(struct vectors *v, struct buf *records, uint32_t linked,
+                     vector_doc_of *doc_of);
 uint64_t vectors_restored(const struct vectors *v); /* how many got their links that way */
 
 #endif

@@ -1,10 +1,8 @@
-/* engines/search/vector/search.c: one search. Codes say who may be near; distances from the vectors themselves say who is.
+/* engines/search/vector/search.c: one search among the vectors of one member. Codes say who may be near; distances from the vectors
+ * themselves say who is.
  *
- * Who is looked at, by how many may be found (measured with 50,000 vectors of 384 numbers, 4 bits):
- *   few                    all of them, one by one: exact, and no slower
- *   under a sixth of all   the graph, hopping over the others
- *   more                   the graph, walking through the others
- * A filter may have taken all that lies around the query: a walk that has cost as much as looking at all becomes that.
+ * If the plan has walked the graph, the search takes its candidates, the tail, and whatever has left the tail since the walk
+ * began. So it misses no vector for being new. Otherwise it scans all codes.
  *
  * Each estimate has a slack (distance.c). Every vector whose least possible distance could put it among the nearest is measured,
  * however many these are, so looking at all is exact. */
@@ -15,29 +13,25 @@
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
 
-#define EF_MIN 64u
-#define EF_GRAPH_MAX 4096u /* above, a walk costs more than it spares */
 #define BATCH 64u
 #define PENDING_MAX 1024u /* candidates of a scan that wait to be measured */
 #define SPARE 16u /* of the nearest by estimate, so many may be removed while a scan pauses */
 
-enum stage { BEGIN, SCAN, SCAN_ONLY, WALK, SPREAD, MEASURE, DONE };
+enum stage { PLAN, BEGIN, SCAN, SCAN_ONLY, MEASURE, DONE };
 
 struct vector_search {
     struct vectors *v;
     struct vector_query q;
-    double *x; /* the query's vector */
-    double norm;
-    float *room;             /* of its probe */
+    struct vector_plan *plan; /* The query's, or its own. */
+    struct vector_filter filter;
+    struct probe probe;
+    float *room;             /* Of its probe; NULL: that is the plan's. */
     bool is_centred;         /* as the vectors were when the probe was made */
     enum stage stage, after; /* after: what follows MEASURE */
-    bool ranged, walked;
-    uint32_t ef, at;
-    uint64_t passing; /* about how many may be found */
-    uint64_t spent;   /* codes compared */
-    uint64_t changes; /* v->changes at the start */
-    struct walk walk;
-    struct nearest near; /* nodes to be measured, by their least possible distance */
+    bool ranged;
+    uint32_t at;
+    uint64_t changes;    /* v->changes at the start */
+    struct nearest near; /* documents to be measured, by their least possible distance */
     struct nearest sure; /* nodes by their greatest possible distance */
     float bar;           /* who is surely farther than this is not wanted */
     struct nearest best; /* documents by distance */
@@ -47,45 +41,34 @@ struct vector_search {
 
 /* ---- start and end */
 
-static size_t room_bytes(const struct vectors *v)
-{
-    return sizeof(float) * (v->floats_width + v->codec.width);
-}
-
-static enum rc read_query(struct vector_search *s)
-{
-    const struct vectors *v = s->v;
-    s->x = mem_try_alloc(MEM_ENGINE, 2 * sizeof *s->x * v->opts.dim);
-    if (s->x == NULL) return RC_NOMEM;
-    enum rc rc = blob_read(v->opts.type, v->opts.dim, s->q.blob, s->x, &s->norm);
-    if (rc != RC_OK) return rc;
-    s->room = mem_try_alloc(MEM_ENGINE, room_bytes(v));
-    return s->room == NULL ? RC_NOMEM : RC_OK;
-}
-
 enum rc vector_search_new(struct vectors *v, const struct vector_query *q,
                           struct vector_search **out)
 {
-    struct vector_search *s = mem_zalloc(MEM_ENGINE, sizeof *s);
-    s->v = v;
-    s->q = *q;
-    if (q->k > STORE_NODES_MAX / 4) s->q.k = STORE_NODES_MAX / 4;
-    v->searches++;
-    enum rc rc = read_query(s);
-    if (rc != RC_OK) {
-        vector_search_free(s);
-        return rc;
+    struct vector_plan *plan = q->plan;
+    if (plan != NULL && plan->graph_id != v->graph->id) {
+        /* The walk may have met the vectors that this shard had in another graph. */
+        plan->lost += (uint32_t)(plan->of[v->store.seat].candidates.len / sizeof(struct candidate));
+        plan = NULL;
     }
-    s->ranged = q->k == 0 || q->radius > 0;
-    s->ef = q->ef != 0 ? q->ef : s->q.k > EF_MIN / 4 ? 4 * s->q.k : EF_MIN;
-    if (!s->ranged && s->ef < s->q.k) s->ef = s->q.k;
-    s->near.want = NEAREST_ALL;
-    s->sure.want = s->q.k + SPARE;
-    s->best.want = s->ranged ? NEAREST_ALL : s->q.k;
-    s->changes = v->changes;
-    s->walk.v = v;
-    s->walk.only = q->only;
-    s->walk.docs_max = q->docs_max;
+    enum rc rc = plan == NULL ? vector_plan_new(v, q, &plan) : RC_OK;
+    if (rc != RC_OK) return rc;
+    struct vector_search *s = mem_alloc(MEM_ENGINE, sizeof *s);
+    *s = (struct vector_search){.v = v,
+                                .q = *q,
+                                .plan = plan,
+                                .filter = {q->only, q->docs_max, q->only_count},
+                                .stage = BEGIN,
+                                .ranged = plan->ranged,
+                                .changes = v->changes,
+                                .near.want = NEAREST_ALL,
+                                .sure.want = plan->k + SPARE,
+                                .best.want = plan->ranged ? NEAREST_ALL : plan->k};
+    if (q->only == NULL) s->filter.count = v->count;
+    v->searches++;
+    if (v->graph->seats == 1 && plan != q->plan && vectors_backlog(v) == 0) {
+        vector_plan_walk(v, plan, &s->q, q->only != NULL ? &s->filter : NULL);
+        s->stage = PLAN;
+    }
     *out = s;
     return RC_OK;
 }
@@ -93,21 +76,16 @@ enum rc vector_search_new(struct vectors *v, const struct vector_query *q,
 void vector_search_free(struct vector_search *s)
 {
     if (s == NULL) return;
-    struct vectors *v = s->v;
-    v->searches--;
-    if (s->walk.seen.words > v->spare.words) {
-        seen_free(&v->spare);
-        v->spare = s->walk.seen;
-    } else {
-        seen_free(&s->walk.seen);
-    }
-    beam_free(&s->walk.beam);
+    s->v->searches--;
     nearest_free(&s->near);
     nearest_free(&s->sure);
     nearest_free(&s->best);
     mem_free(MEM_ENGINE, s->hits, sizeof *s->hits * s->hits_count);
-    mem_free(MEM_ENGINE, s->x, 2 * sizeof *s->x * v->opts.dim);
-    mem_free(MEM_ENGINE, s->room, room_bytes(v));
+    mem_free(MEM_ENGINE, s->room, s->plan->room_bytes);
+    if (s->plan != s->q.plan) {
+        vector_plan_stop(s->v, s->plan);
+        vector_plan_free(s->plan);
+    }
     mem_free(MEM_ENGINE, s, sizeof *s);
 }
 
@@ -126,13 +104,14 @@ static void look_at(struct vector_search *s, const uint32_t *ids, uint32_t count
     if (count == 0) return;
     for (uint32_t i = 0; i < count; i++)
         nodes[i] = store_node(&s->v->store, ids[i]);
-    graph_distances(s->v, &s->walk.probe, nodes, count, distances);
+    graph_distances(s->v, &s->probe, nodes, count, distances);
     for (uint32_t i = 0; i < count; i++) {
-        if (graph_is_beyond(s->v, &s->walk.probe, nodes[i], distances[i] - s->bar)) continue;
-        float slack = graph_slack(s->v, &s->walk.probe, nodes[i], distances[i], SLACK_SURE);
+        if (graph_is_beyond(s->v, &s->probe, nodes[i], distances[i] - s->bar)) continue;
+        float slack = graph_slack(s->v, &s->probe, nodes[i], distances[i], SLACK_SURE);
         float least = distances[i] - slack;
         if (least > s->bar) continue;
-        nearest_push(&s->near, near_key(isnan(least) ? -INFINITY : least, ids[i]));
+        nearest_push(&s->near,
+                     near_key(isnan(least) ? -INFINITY : least, store_doc(&s->v->store, ids[i])));
         if (s->ranged) continue;
         nearest_push(&s->sure, near_key(distances[i] + slack, ids[i]));
         lower_bar(s, &s->sure);
@@ -159,22 +138,16 @@ static void scan_on(struct vector_search *s, bool ends)
     if (ends || s->near.count >= PENDING_MAX) begin_measure(s, ends ? DONE : s->stage);
 }
 
-static bool is_live(const struct vectors *v, uint32_t id)
-{
-    uint8_t state = store_node(&v->store, id)->state;
-    return state == NODE_TAIL || state == NODE_LINKED || state == NODE_TWIN;
-}
-
 static void scan(struct vector_search *s)
 {
-    uint32_t ids[BATCH], count = 0, id = 0;
-    while (count < BATCH && (id = store_next(&s->v->store, s->at)) != NO_NODE) {
-        s->at = id + 1;
-        ids[count] = id;
-        count += is_live(s->v, id);
+    const struct store *store = &s->v->store;
+    uint32_t ids[BATCH], count = 0, end = store_own_count(store);
+    while (count < BATCH && s->at < end) {
+        ids[count] = store_own(store, s->at++);
+        count += node_has_doc(store_node(store, ids[count]));
     }
     look_at(s, ids, count);
-    scan_on(s, id == NO_NODE);
+    scan_on(s, s->at == end);
 }
 
 /* The documents of the filter: s->at is a word of its bits. */
@@ -198,7 +171,7 @@ static void scan_only(struct vector_search *s)
 static void forget_found(struct vector_search *s)
 {
     s->at = s->near.count = s->sure.count = s->best.count = 0;
-    s->bar = s->ranged ? s->q.radius : INFINITY;
+    s->bar = s->ranged ? s->q.radius : s->plan->bar;
 }
 
 static void begin_scan(struct vector_search *s)
@@ -207,32 +180,20 @@ static void begin_scan(struct vector_search *s)
     s->stage = s->q.only != NULL ? SCAN_ONLY : SCAN;
 }
 
-/* ---- the graph */
+/* ---- what a walk has found, and what it could not */
 
-static bool is_flat(struct vector_search *s)
-{
-    const struct vectors *v = s->v;
-    uint64_t all = v->count, passing = s->q.only != NULL ? s->q.only_count : all;
-    s->passing = passing < all ? passing : all;
-    if (s->q.exact || vectors_backlog(v) > 0 || v->entry == NO_NODE || s->ef > EF_GRAPH_MAX ||
-        s->passing <= v->few)
-        return true;
-    double share = (double)s->passing / (double)all;
-    if (share < 0.05) return true; /* hops would miss one in ten */
-    /* What either way costs, in codes compared in order. */
-    double over = 200.0 * s->ef, through = 31.0 * s->ef / share;
-    s->walk.hop = over < through && !s->ranged;
-    return (double)s->passing <= (s->walk.hop ? over : through);
-}
-
-/* Those that wait to be linked. */
-static void look_at_tail(struct vector_search *s)
+/* Those that wait to be linked, and the last `departed` that did. */
+static void look_at_tail(struct vector_search *s, uint32_t departed)
 {
     const struct vectors *v = s->v;
     uint32_t some[BATCH], count = 0;
-    for (uint32_t i = 0; i < v->tail_count; i++) {
-        some[count] = v->tail[i];
-        count += s->q.only == NULL || walk_passes(&s->walk, v->tail[i]);
+    for (uint32_t i = 0; i < v->tail_count + departed; i++) {
+        uint32_t id =
+            i < departed ? v->recent[(v->departures - 1 - i) % RECENT_MAX] : v->tail[i - departed];
+        const struct node *n = store_node(&v->store, id);
+        some[count] = id;
+        count += (i >= departed || (node_has_doc(n) && n->state != NODE_TAIL)) &&
+                 filter_passes(&s->filter, store_doc(&v->store, id));
         if (count < BATCH) continue;
         look_at(s, some, count);
         count = 0;
@@ -240,89 +201,74 @@ static void look_at_tail(struct vector_search *s)
     look_at(s, some, count);
 }
 
+/* Leaves one entry of each document in s->near: that with the least distance. */
+static void drop_repeats(struct nearest *near)
+{
+    uint32_t kept = 0;
+    for (uint32_t i = 0; i < near->count; i++)
+        near->items[i] = near->items[i] << 32 | near->items[i] >> 32;
+    nearest_sort(near);
+    for (uint32_t i = 0; i < near->count; i++) {
+        uint64_t key = near->items[i] << 32 | near->items[i] >> 32;
+        if (kept == 0 || (uint32_t)key != (uint32_t)near->items[kept - 1])
+            near->items[kept++] = key;
+    }
+    near->count = kept;
+}
+
+/* A candidate is lost if its document is gone, has another vector now, or fails a filter that the walk did not know. */
+static void take_candidates(struct vector_search *s)
+{
+    const struct buf *all = &s->plan->of[s->v->store.seat].candidates;
+    const struct candidate *c = (const void *)all->data;
+    uint32_t lost = 0;
+    for (size_t i = 0; i < all->len / sizeof *c && i < BATCH; i++)
+        store_prefetch(&s->v->store, c[i].doc);
+    for (size_t left = all->len / sizeof *c; left > 0; left--, c++)
+        if (store_find(&s->v->store, c->doc) == c->node && filter_passes(&s->filter, c->doc))
+            nearest_push(&s->near, near_key(c->least, c->doc));
+        else
+            lost++;
+    if (lost > 0) s->plan->lost += lost;
+}
+
 static void begin(struct vector_search *s)
 {
     struct vectors *v = s->v;
-    double *copy = memcpy(s->x + v->opts.dim, s->x, sizeof *s->x * v->opts.dim);
-    graph_query(v, copy, s->norm, s->room, &s->walk.probe);
+    const struct vector_plan *plan = s->plan;
+    centre_choose(v);
     s->is_centred = v->is_centred;
+    s->probe = plan->walk.probe;
+    if (plan->is_centred != v->is_centred) {
+        if (s->room == NULL) s->room = mem_alloc(MEM_ENGINE, plan->room_bytes);
+        plan_probe(v, plan, s->room, &s->probe);
+    }
     forget_found(s);
-    if (is_flat(s)) {
+    uint64_t departed = v->departures - plan->of[v->store.seat].departures;
+    if (plan->stage == PLAN_HAS_WALKED) take_candidates(s);
+    if (plan->stage != PLAN_HAS_WALKED || departed > RECENT_MAX || vectors_backlog(v) > 0 ||
+        v->count == 0 || (plan != s->q.plan && vector_plan_failed(plan))) {
         begin_scan(s);
         return;
     }
-    look_at_tail(s);
-    s->walk.seen = v->spare;
-    v->spare = (struct seen){0};
-    seen_clear(&s->walk.seen, v);
-    if (s->ranged) {
-        s->walk.within = &s->near;
-        s->walk.radius = s->q.radius;
-    }
-    s->at = s->near.count;
-    walk_begin(&s->walk, s->ef, graph_descend(v, &s->walk.probe, 0));
-    walk_strays(&s->walk);
-    s->stage = WALK;
-}
-
-/* What the walk found joins what was in the tail. Too few: the filter's documents lie where no way led. */
-static void end_walk(struct vector_search *s)
-{
-    const struct beam *b = &s->walk.beam;
-    for (uint32_t i = 0; i < b->count; i++) {
-        uint32_t id = beam_node(b->items[i]);
-        float distance = near_distance(b->items[i]);
-        const struct node *n = store_node(&s->v->store, id);
-        distance -= graph_slack(s->v, &s->walk.probe, n, distance, SLACK_LIKELY);
-        if ((b->items[i] & BEAM_HIDDEN) == 0) nearest_push(&s->near, near_key(distance, id));
-        walk_twins(&s->walk, id, distance, s->q.k, &s->near);
-    }
-    if (s->near.count < s->q.k && s->near.count < s->passing)
-        begin_scan(s);
-    else
-        begin_measure(s, DONE);
-}
-
-static void walk(struct vector_search *s)
-{
-    bool more = true;
-    seen_grow(&s->walk.seen, s->v);
-    for (uint32_t i = 0; i < 8 && more; i++)
-        more = walk_on(&s->walk, 0);
-    if (!more && s->ranged)
-        s->stage = SPREAD;
-    else if (!more)
-        end_walk(s);
-}
-
-/* All that are within the radius lie together: from those found on, the neighbours of each. */
-static void spread(struct vector_search *s)
-{
-    seen_grow(&s->walk.seen, s->v);
-    for (uint32_t i = 0; i < 8; i++) {
-        if (s->at >= s->near.count) {
-            begin_measure(s, DONE);
-            return;
-        }
-        walk_neighbours(&s->walk, (uint32_t)s->near.items[s->at++], 0);
-    }
+    look_at_tail(s, (uint32_t)departed);
+    if (departed > 0 && !s->ranged) drop_repeats(&s->near);
+    begin_measure(s, DONE);
 }
 
 /* ---- exact distances */
 
 /* A document whose vector is on its way from memory. */
-struct candidate {
+struct fetched {
     uint32_t doc, node;
     struct bytes blob;
 };
 
-/* The document that has the node now, which may be another than when it was seen. False: it is gone. */
-static bool take_candidate(struct vector_search *s, uint32_t id, struct candidate *out)
+/* False: the document is gone. */
+static bool fetch(struct vector_search *s, uint32_t doc, struct fetched *out)
 {
-    struct vectors *v = s->v;
-    uint32_t doc = store_doc(&v->store, id), now = store_find(&v->store, doc);
-    if (now == NO_NODE || (s->q.only != NULL && !walk_passes(&s->walk, now))) return false;
-    *out = (struct candidate){.doc = doc, .node = now};
+    *out = (struct fetched){.doc = doc, .node = store_find(&s->v->store, doc)};
+    if (out->node == NO_NODE) return false;
     if (s->q.blob_of != NULL) out->blob = s->q.blob_of(s->q.ctx, doc);
     for (size_t at = 0; at < out->blob.len; at += 64)
         __builtin_prefetch(out->blob.data + at);
@@ -338,7 +284,7 @@ static bool is_among_best(const struct vector_search *s, uint32_t doc)
     return false;
 }
 
-static void measure_one(struct vector_search *s, const struct candidate *c)
+static void measure_one(struct vector_search *s, const struct fetched *c)
 {
     struct vectors *v = s->v;
     const struct vector_opts *o = &v->opts;
@@ -346,10 +292,10 @@ static void measure_one(struct vector_search *s, const struct candidate *c)
     float distance;
     v->compared += 6;
     if (c->blob.len == (size_t)o->dim * blob_item_bytes(o->type)) {
-        distance = blob_distance(v->codec.kernels, o->metric, o->type, o->dim, s->x, s->norm,
-                                 c->blob.data);
+        distance = blob_distance(v->codec.kernels, o->metric, o->type, o->dim, s->plan->x,
+                                 s->plan->norm, c->blob.data);
     } else {
-        graph_distances(v, &s->walk.probe, &n, 1, &distance);
+        graph_distances(v, &s->probe, &n, 1, &distance);
         if (o->metric != VECTOR_IP && distance < 0) distance = 0; /* an estimate may be */
     }
     if (distance > s->bar && s->ranged) return;
@@ -369,18 +315,19 @@ static void finish(struct vector_search *s)
     for (uint32_t i = 0; i < count; i++)
         s->hits[i] = (struct vector_hit){.doc = (uint32_t)s->best.items[i],
                                          .distance = near_distance(s->best.items[i])};
+    if (s->plan == s->q.plan && !s->ranged) plan_share(s->plan, s->hits, count);
     s->stage = DONE;
 }
 
 static void measure(struct vector_search *s)
 {
-    struct candidate last, next;
+    struct fetched last, next;
     bool has_last = false;
     for (uint32_t i = 0; i < 32 && s->measured < s->near.count; i++) {
         uint64_t key = s->near.items[s->measured++];
         if (!s->ranged && near_distance(key) > s->bar) {
             s->measured = s->near.count;
-        } else if (take_candidate(s, (uint32_t)key, &next)) {
+        } else if (fetch(s, (uint32_t)key, &next)) {
             if (has_last) measure_one(s, &last);
             last = next;
             has_last = true;
@@ -397,11 +344,12 @@ bool vector_search_step(struct vector_search *s, uint32_t budget_us)
 {
     struct vectors *v = s->v;
     uint64_t before = v->compared;
+    if (s->stage == PLAN && vector_plan_step(v, s->plan, budget_us)) return true;
     if (s->stage != DONE && s->is_centred != v->is_centred)
         s->stage = BEGIN; /* all codes are new */
     while (s->stage != DONE && graph_us(v, before) <= budget_us) {
-        uint64_t last = v->compared;
         switch (s->stage) {
+        case PLAN:
         case BEGIN:
             begin(s);
             break;
@@ -411,21 +359,12 @@ bool vector_search_step(struct vector_search *s, uint32_t budget_us)
         case SCAN_ONLY:
             scan_only(s);
             break;
-        case WALK:
-            walk(s);
-            break;
-        case SPREAD:
-            spread(s);
-            break;
         case MEASURE:
             measure(s);
             break;
         case DONE:
             break;
         }
-        s->spent += v->compared - last;
-        if ((s->stage == WALK || s->stage == SPREAD) && 2 * s->spent > s->passing + v->few)
-            begin_scan(s);
     }
     return s->stage != DONE;
 }

@@ -6,8 +6,10 @@
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
 
-#define CHUNK_BYTES (2u << 20) /* a huge page: walks miss the TLB less */
-#define FIRST_BYTES 4096u
+#define EXTENT_BYTES (2u << 20) /* a huge page: walks miss the TLB less */
+#define PAGE_BYTES 16384u
+#define SHIFT_MAX 5u
+#define FIRST_ENTRIES 8u
 #define LINE 64u
 #define PAGE_DOCS 1024u
 
@@ -16,80 +18,113 @@ struct doc_page {
     uint32_t nodes[PAGE_DOCS];
 };
 
-/* ---- chunks */
+struct extent {
+    uint8_t *data;
+    size_t bytes;
+};
 
-void store_init(struct store *s, uint32_t code_bytes, uint32_t links)
+/* ---- the directory */
+
+void directory_init(struct directory *d)
 {
-    *s = (struct store){.free = NO_NODE};
+    *d = (struct directory){.lock = PTHREAD_MUTEX_INITIALIZER};
+}
+
+void directory_free(struct directory *d)
+{
+    for (uint32_t i = 0; i < COUNT_OF(d->outgrown) && d->outgrown[i] != NULL; i++)
+        mem_free(MEM_ENGINE, d->outgrown[i], sizeof(uintptr_t) * FIRST_ENTRIES << i);
+    mem_free(MEM_ENGINE, (void *)(uintptr_t)d->entries, sizeof(uintptr_t) * d->cap);
+}
+
+static void directory_grow(struct directory *d)
+{
+    uint32_t cap = d->cap == 0 ? FIRST_ENTRIES : 2 * d->cap;
+    _Atomic uintptr_t *entries = mem_zalloc(MEM_ENGINE, sizeof *entries * cap);
+    for (uint32_t i = 0; i < d->cap; i++)
+        atomic_init(&entries[i], d->entries[i]);
+    if (d->cap > 0)
+        d->outgrown[__builtin_ctz(d->cap / FIRST_ENTRIES)] = (void *)(uintptr_t)d->entries;
+    d->entries = entries;
+    d->cap = cap;
+}
+
+/* Returns the number of the page, or NO_NODE if all numbers are in use. */
+static uint32_t directory_add(struct directory *d, uintptr_t entry, uint32_t pages_max)
+{
+    pthread_mutex_lock(&d->lock);
+    uint32_t page = d->first_vacant;
+    while (page < d->count && d->entries[page] != 0)
+        page++;
+    if (page < pages_max) {
+        if (page == d->cap) directory_grow(d);
+        d->entries[page] = entry;
+        if (page == d->count) d->count++;
+        d->first_vacant = page + 1;
+    }
+    pthread_mutex_unlock(&d->lock);
+    return page < pages_max ? page : NO_NODE;
+}
+
+/* ---- pages of nodes */
+
+void store_init(struct store *s, struct directory *d, uint32_t seat, uint32_t code_bytes,
+                uint32_t links)
+{
+    *s = (struct store){.directory = d, .seat = seat, .free = NO_NODE};
+    s->own.tag = s->extents.tag = MEM_ENGINE;
     s->links_at = ((uint32_t)offsetof(struct node, code) + code_bytes + 3) & ~3u;
     s->stride =
         (s->links_at + 4 * links + (uint32_t)sizeof(struct node_rest) + LINE - 1) & ~(LINE - 1);
-    s->per_chunk = s->stride < CHUNK_BYTES / 8 ? CHUNK_BYTES / s->stride : 8;
-    while (1u << s->shift < s->per_chunk)
+    while (s->shift < SHIFT_MAX && s->stride << (s->shift + 1) <= PAGE_BYTES)
         s->shift++;
+    s->head_bytes = ((4u << s->shift) + LINE - 1) & ~(LINE - 1);
 }
 
-static size_t nodes_bytes(const struct store *s, uint32_t room)
+static size_t page_bytes(const struct store *s)
 {
-    return room == s->per_chunk && s->stride * room < CHUNK_BYTES ? CHUNK_BYTES
-                                                                  : (size_t)s->stride * room;
+    return s->head_bytes + ((size_t)s->stride << s->shift);
 }
 
-/* Whole chunks begin at a page of theirs, smaller ones at a line. */
-static size_t nodes_align(const struct store *s, uint32_t room)
+static size_t extent_align(size_t bytes)
 {
-    return room == s->per_chunk ? CHUNK_BYTES : LINE;
+    return bytes == EXTENT_BYTES ? EXTENT_BYTES : LINE;
 }
 
-static void chunk_free(struct store *s, struct chunk *c, uint32_t room)
+/* Each extent is as large as all before it, up to a huge page. */
+static uint8_t *room_for_page(struct store *s)
 {
-    mem_free_aligned(MEM_ENGINE, c->nodes, nodes_align(s, room), nodes_bytes(s, room));
-    mem_free(MEM_ENGINE, c->docs, sizeof *c->docs * room);
-    s->bytes -= nodes_bytes(s, room) + sizeof *c->docs * room;
+    struct extent last = {0};
+    if (s->extents.len > 0)
+        memcpy(&last, s->extents.data + s->extents.len - sizeof last, sizeof last);
+    if (s->extent_used + page_bytes(s) <= last.bytes) return last.data + s->extent_used;
+    size_t pages = s->own.len / sizeof(uint32_t);
+    last.bytes = page_bytes(s) * (pages > 0 ? pages : 1);
+    if (last.bytes > EXTENT_BYTES)
+        last.bytes = page_bytes(s) > EXTENT_BYTES / 8 ? 8 * page_bytes(s) : EXTENT_BYTES;
+    last.data = mem_alloc_aligned(MEM_ENGINE, extent_align(last.bytes), last.bytes);
+    if (last.bytes == EXTENT_BYTES) (void)madvise(last.data, last.bytes, MADV_HUGEPAGE);
+    buf_add(&s->extents, &last, sizeof last);
+    s->bytes += last.bytes;
+    s->extent_used = 0;
+    return last.data;
 }
 
-static bool chunk_new(struct store *s, struct chunk *c, uint32_t room)
+static bool add_page(struct store *s)
 {
-    size_t bytes = nodes_bytes(s, room);
-    c->docs = mem_try_alloc(MEM_ENGINE, sizeof *c->docs * room);
-    if (c->docs == NULL) return false;
-    c->nodes = mem_alloc_aligned(MEM_ENGINE, nodes_align(s, room), bytes);
-    if (room == s->per_chunk) (void)madvise(c->nodes, bytes, MADV_HUGEPAGE);
-    s->bytes += bytes + sizeof *c->docs * room;
-    return true;
-}
-
-static bool grow_first(struct store *s)
-{
-    struct chunk grown, *first = &s->chunks[0];
-    uint32_t room = s->room * 2 < s->per_chunk ? s->room * 2 : s->per_chunk;
-    if (!chunk_new(s, &grown, room)) return false;
-    memcpy(grown.nodes, first->nodes, (size_t)s->stride * s->used);
-    memcpy(grown.docs, first->docs, sizeof *first->docs * s->used);
-    chunk_free(s, first, s->room);
-    *first = grown;
-    s->room = room;
-    return true;
-}
-
-static bool add_chunk(struct store *s)
-{
-    if (s->chunks_count == STORE_NODES_MAX >> s->shift) return false;
-    if (s->chunks_count == s->chunks_cap) {
-        uint32_t cap = s->chunks_cap == 0 ? 4 : s->chunks_cap * 2;
-        struct chunk *chunks = mem_try_resize(MEM_ENGINE, s->chunks, sizeof *chunks * s->chunks_cap,
-                                              sizeof *chunks * cap);
-        if (chunks == NULL) return false;
-        s->bytes += sizeof *chunks * (cap - s->chunks_cap);
-        s->chunks = chunks;
-        s->chunks_cap = cap;
+    uint8_t *nodes = room_for_page(s) + s->head_bytes;
+    for (size_t i = 0; i < 1u << s->shift; i++)
+        memset(nodes + i * s->stride, 0, offsetof(struct node, code));
+    uint32_t page =
+        directory_add(s->directory, (uintptr_t)nodes + s->seat, STORE_NODES_MAX >> s->shift);
+    if (page == NO_NODE) return false;
+    s->extent_used += page_bytes(s);
+    buf_add(&s->own, &page, sizeof page);
+    s->bytes += sizeof page + 3 * sizeof(uintptr_t); /* About its share of the directory. */
+    for (uint32_t id = (page + 1) << s->shift; id-- > page << s->shift;) {
+        atomic_init(store_links(s, store_node(s, id)), s->free);
+        s->free = id;
     }
-    uint32_t first = FIRST_BYTES / s->stride + 1;
-    uint32_t room = s->chunks_count == 0 && first < s->per_chunk ? first : s->per_chunk;
-    if (!chunk_new(s, &s->chunks[s->chunks_count], room)) return false;
-    s->chunks_count++;
-    s->room = room;
-    s->used = 0;
     return true;
 }
 
@@ -130,6 +165,13 @@ uint32_t store_find(const struct store *s, uint32_t doc)
     return s->pages[page]->nodes[doc % PAGE_DOCS];
 }
 
+void store_prefetch(const struct store *s, uint32_t doc)
+{
+    uint32_t page = doc / PAGE_DOCS;
+    if (page < s->pages_cap && s->pages[page] != NULL)
+        __builtin_prefetch(&s->pages[page]->nodes[doc % PAGE_DOCS]);
+}
+
 uint32_t store_forget(struct store *s, uint32_t doc)
 {
     uint32_t id = store_find(s, doc);
@@ -145,62 +187,64 @@ uint32_t store_forget(struct store *s, uint32_t doc)
 
 /* ---- nodes */
 
-static uint32_t unused_node(struct store *s)
-{
-    uint32_t id = s->free;
-    if (id != NO_NODE) {
-        s->free = *store_links(s, store_node(s, id));
-        return id;
-    }
-    if (s->used == s->room) {
-        bool first = s->chunks_count == 1 && s->room < s->per_chunk;
-        if (!(first ? grow_first(s) : add_chunk(s))) return NO_NODE;
-    }
-    return ((s->chunks_count - 1) << s->shift) + s->used++;
-}
-
 uint32_t store_take(struct store *s, uint32_t doc, uint32_t *was_out)
 {
     struct doc_page *p = page_for(s, doc);
     if (p == NULL) return NO_NODE;
-    uint32_t id = unused_node(s);
-    if (id == NO_NODE)
+    if (s->free == NO_NODE && !add_page(s))
         return NO_NODE; /* an empty page may stay: the next document has its use for it */
+    uint32_t id = s->free;
+    struct node *n = store_node(s, id);
+    s->free = *store_links(s, n);
+    s->taken++;
     *was_out = p->nodes[doc % PAGE_DOCS];
     p->count += *was_out == NO_NODE;
     p->nodes[doc % PAGE_DOCS] = id;
-    s->chunks[id >> s->shift].docs[id & ((1u << s->shift) - 1)] = doc;
-    struct node *n = store_node(s, id);
-    memset(n, 0, offsetof(struct node, code));
+    *store_doc_at(s, id) = doc;
     n->next = NO_NODE;
     *store_rest(s, n) = (struct node_rest){.id = id, .before = NO_NODE};
     return id;
 }
 
-void store_move(struct store *s, uint32_t from, uint32_t to)
-{
-    uint32_t doc = store_doc(s, from);
-    s->pages[doc / PAGE_DOCS]->nodes[doc % PAGE_DOCS] = to;
-    s->chunks[to >> s->shift].docs[to & ((1u << s->shift) - 1)] = doc;
-}
-
 void store_give(struct store *s, uint32_t id)
 {
     struct node *n = store_node(s, id);
-    assert(n->state != NODE_FREE);
-    assert(n->upper == NULL && !n->has_floats);
+    assert(n->state != NODE_FREE && store_seat(s, id) == s->seat);
+    assert(n->upper == NULL && !node_has_floats(n));
     n->state = NODE_FREE;
-    n->links = 0;
+    n->links = n->known = n->marks = 0;
     *store_links(s, n) = s->free;
     s->free = id;
+    s->taken--;
 }
 
-void store_free(struct store *s)
+static void vacate_pages(struct store *s)
 {
-    for (uint32_t i = 0; i < s->chunks_count; i++)
-        chunk_free(s, &s->chunks[i], i + 1 < s->chunks_count ? s->per_chunk : s->room);
+    struct directory *d = s->directory;
+    pthread_mutex_lock(&d->lock);
+    for (uint32_t at = 0; at < store_own_count(s); at += 1u << s->shift) {
+        uint32_t page = store_own(s, at) >> s->shift;
+        d->entries[page] = 0;
+        if (page < d->first_vacant) d->first_vacant = page;
+    }
+    pthread_mutex_unlock(&d->lock);
+}
+
+void store_clear(struct store *s)
+{
+    vacate_pages(s);
+    for (size_t at = 0; at < s->extents.len; at += sizeof(struct extent)) {
+        struct extent e;
+        memcpy(&e, s->extents.data + at, sizeof e);
+        mem_free_aligned(MEM_ENGINE, e.data, extent_align(e.bytes), e.bytes);
+    }
     for (uint32_t i = 0; i < s->pages_cap; i++)
         mem_free(MEM_ENGINE, s->pages[i], sizeof **s->pages);
     mem_free(MEM_ENGINE, s->pages, sizeof *s->pages * s->pages_cap);
-    mem_free(MEM_ENGINE, s->chunks, sizeof *s->chunks * s->chunks_cap);
+    buf_free(&s->own);
+    buf_free(&s->extents);
+    s->own = s->extents = (struct buf){.tag = MEM_ENGINE};
+    s->pages = NULL;
+    s->bytes = s->extent_used = s->pages_cap = s->taken = 0;
+    s->free = NO_NODE;
 }

@@ -23,9 +23,10 @@ static struct vector_step *step_of(struct tracer *t, uint32_t id, int32_t from)
     struct vector_step *s = &t->out->steps[t->out->count];
     t->nodes[t->out->count++] = id;
     *s = (struct vector_step){.doc = store_doc(&v->store, id),
+                              .seat = store_seat(&v->store, id),
                               .from = from,
                               .layer = t->layer,
-                              .removed = n->state != NODE_LINKED};
+                              .removed = n->state != NODE_LINKED || node_is_hollow(n)};
     graph_distances(v, &t->walk.probe, &n, 1, &s->distance);
     return s;
 }
@@ -36,7 +37,7 @@ static int32_t finder_of(const struct tracer *t, uint32_t id)
     struct vectors *v = t->walk.v;
     for (uint32_t i = t->first; i < t->out->count; i++) {
         uint32_t count;
-        const uint32_t *links = links_of(v, store_node(&v->store, t->nodes[i]), t->layer, &count);
+        const node_link *links = links_of(v, store_node(&v->store, t->nodes[i]), t->layer, &count);
         for (uint32_t k = 0; k < count && t->out->steps[i].followed; k++)
             if (links[k] == id) return (int32_t)i;
     }
@@ -56,7 +57,7 @@ static int32_t walk_layer(struct tracer *t, uint32_t start, int32_t from, uint32
     for (uint32_t id; (id = beam_next(&t->walk.beam)) != NO_NODE &&
                       (s = step_of(t, id, finder_of(t, id))) != NULL;) {
         uint32_t count;
-        const uint32_t *links = links_of(v, store_node(&v->store, id), t->layer, &count);
+        const node_link *links = links_of(v, store_node(&v->store, id), t->layer, &count);
         s->followed = true;
         if (best == NULL || s->distance < best->distance) best = s;
         /* Layer 0 compares thousands of nodes, so only the upper layers list those that were passed over. */
@@ -67,13 +68,13 @@ static int32_t walk_layer(struct tracer *t, uint32_t start, int32_t from, uint32
     return best != NULL ? (int32_t)(best - steps) : -1;
 }
 
-static void walk_layers(struct tracer *t, uint32_t ef)
+static void walk_layers(struct tracer *t, uint32_t entry, uint32_t ef)
 {
     struct vectors *v = t->walk.v;
     int32_t best = -1;
-    for (uint32_t layers = v->top + 1; layers > 0; layers--) {
+    for (uint32_t layers = node_level(store_node(&v->store, entry)) + 1; layers > 0; layers--) {
         t->layer = layers - 1;
-        best = walk_layer(t, best < 0 ? v->entry : t->nodes[best], best, t->layer == 0 ? ef : 1);
+        best = walk_layer(t, best < 0 ? entry : t->nodes[best], best, t->layer == 0 ? ef : 1);
     }
     beam_free(&t->walk.beam);
     seen_free(&t->walk.seen);
@@ -86,12 +87,17 @@ enum rc vectors_trace(struct vectors *v, struct bytes blob, uint32_t ef, struct 
     double norm, *x = mem_alloc(MEM_ENGINE, x_bytes);
     float *room = mem_alloc(MEM_ENGINE, room_bytes);
     enum rc rc = blob_read(v->opts.type, v->opts.dim, blob, x, &norm);
-    *out = (struct vector_trace){.vectors = v->count, .linked = v->linked, .m = v->opts.m};
-    if (rc == RC_OK && v->entry != NO_NODE && v->count > v->few && vectors_backlog(v) == 0) {
+    struct graph *g = v->graph;
+    uint32_t epoch = graph_enter(g), entry = g->entry;
+    centre_choose(v);
+    *out = (struct vector_trace){.vectors = g->count, .linked = g->linked, .m = v->opts.m};
+    if (rc == RC_OK && entry != NO_NODE && g->count > v->few && !g->is_closed &&
+        vectors_backlog(v) == 0) {
         struct tracer t = {.walk.v = v, .out = out};
         graph_query(v, x, norm, room, &t.walk.probe);
-        walk_layers(&t, ef);
+        walk_layers(&t, entry, ef);
     }
+    graph_leave(g, epoch);
     mem_free(MEM_ENGINE, room, room_bytes);
     mem_free(MEM_ENGINE, x, x_bytes);
     return rc;

@@ -1,20 +1,15 @@
 /* engines/search/vector/twins.c: equal vectors. The first is a node of the graph, the others hang on it in a chain: else
- * a thousand equal nodes would fill every walk that comes near, and nobody would get past them. */
+ * a thousand equal nodes would fill every walk that comes near, and nobody would get past them. A chain may have nodes of several
+ * members, so it is read and changed under the graph's lock. */
 #include "engines/search/vector/graph.h"
 #include "shard/base/assert.h"
 
-/* Equal codes do not make equal vectors: the floats decide, if they can be read. */
-static bool is_equal(struct vectors *v, struct node *a, struct node *b)
+/* Equal codes do not make equal vectors: the hashes of the floats decide. */
+static bool is_equal(const struct vectors *v, const struct node *a, const struct node *b)
 {
-    if (a->scale != b->scale || a->norm != b->norm || memcmp(a->code, b->code, v->codec.bytes) != 0)
-        return false;
-    bool had_a = a->has_floats, had_b = b->has_floats;
-    if (!floats_fetch(v, a) || !floats_fetch(v, b)) return true;
-    if (memcmp(floats_of(v, a), floats_of(v, b), sizeof(float) * v->floats_width) != 0)
-        return false;
-    if (!had_a) floats_drop(v, a);
-    if (!had_b) floats_drop(v, b);
-    return true;
+    return a->scale == b->scale && a->norm == b->norm &&
+           store_rest(&v->store, a)->likeness == store_rest(&v->store, b)->likeness &&
+           memcmp(a->code, b->code, v->codec.bytes) == 0;
 }
 
 static uint32_t *before_of(const struct vectors *v, uint32_t id)
@@ -22,39 +17,48 @@ static uint32_t *before_of(const struct vectors *v, uint32_t id)
     return &store_rest(&v->store, store_node(&v->store, id))->before;
 }
 
-bool twin_join(struct vectors *v, uint32_t id, const struct beam *near)
+static bool hang_on(struct vectors *v, uint32_t id, uint32_t head)
 {
-    struct node *n = store_node(&v->store, id);
-    for (uint32_t i = 0; i < near->count && i < TWIN_PLACES; i++) {
-        uint32_t head = beam_node(near->items[i]);
-        struct node *h = store_node(&v->store, head);
-        if (h->state != NODE_LINKED || !is_equal(v, h, n)) continue;
-        tail_remove(v, id);
+    struct node *n = store_node(&v->store, id), *h = store_node(&v->store, head);
+    pthread_mutex_lock(&v->graph->lock);
+    bool is_linked = h->state == NODE_LINKED;
+    if (is_linked) {
+        tail_depart(v, id);
         n->state = NODE_TWIN;
         *before_of(v, id) = head;
         n->next = h->next;
         if (h->next != NO_NODE) *before_of(v, h->next) = id;
         h->next = id;
-        return true;
+    }
+    pthread_mutex_unlock(&v->graph->lock);
+    return is_linked;
+}
+
+bool twin_join(struct vectors *v, uint32_t id, const struct beam *near)
+{
+    const struct node *n = store_node(&v->store, id);
+    for (uint32_t i = 0; i < near->count && i < TWIN_PLACES; i++) {
+        uint32_t head = beam_node(near->items[i]);
+        if (is_equal(v, store_node(&v->store, head), n) && hang_on(v, id, head)) return true;
     }
     return false;
 }
 
-void twin_leave(struct vectors *v, uint32_t id)
+void twin_remove(struct vectors *v, uint32_t id)
 {
     struct node *n = store_node(&v->store, id);
-    assert(n->state == NODE_TWIN);
-    store_node(&v->store, *before_of(v, id))->next = n->next;
-    if (n->next != NO_NODE) *before_of(v, n->next) = *before_of(v, id);
-    node_give(v, id);
-}
-
-bool twin_inherit(struct vectors *v, uint32_t head)
-{
-    struct node *h = store_node(&v->store, head);
-    uint32_t heir = h->next;
-    if (heir == NO_NODE) return false;
-    store_move(&v->store, heir, head);
-    twin_leave(v, heir);
-    return true;
+    bool is_twin = n->state == NODE_TWIN;
+    uint32_t head = id;
+    pthread_mutex_lock(&v->graph->lock);
+    if (is_twin) {
+        head = *before_of(v, id); /* It is the head if the chain is empty now. */
+        store_node(&v->store, head)->next = n->next;
+        if (n->next != NO_NODE) *before_of(v, n->next) = head;
+    } else {
+        n->marks |= MARK_HOLLOW;
+    }
+    const struct node *h = store_node(&v->store, head);
+    if (node_is_hollow(h) && h->next == NO_NODE) node_bury(v, head);
+    pthread_mutex_unlock(&v->graph->lock);
+    if (is_twin) node_give(v, id);
 }

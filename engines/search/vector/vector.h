@@ -1,4 +1,5 @@
-/* engines/search/vector/vector.h: the vectors of one field of an index in one shard. */
+/* engines/search/vector/vector.h: the vectors of one field in one shard, or of one vector set. One thread at a time
+ * uses a struct vectors. Those of several shards can be members of one graph: team.h. */
 #ifndef MOON_SEARCH_VECTOR_H
 #define MOON_SEARCH_VECTOR_H
 
@@ -32,6 +33,9 @@ struct vector_opts {
     void *ctx;
     bool samples_recall; /* vectors_work() measures it from time to time, with this ef */
     uint32_t ef;
+    /* Says that vectors_work() has something to do that no put or removal of the owner caused. Any thread calls it, while it holds
+     * a lock. It may be NULL for a graph with one member, whose work then waits for the next call. */
+    void (*wake)(void *ctx);
 };
 
 struct vectors;
@@ -49,13 +53,14 @@ void vectors_remove(struct vectors *v, uint32_t doc);
 bool vectors_work(struct vectors *v, uint32_t budget_us);
 uint64_t vectors_count(const struct vectors *v);
 uint64_t vectors_bytes(const struct vectors *v);
-/* The share of the true ten nearest that searches found in the last sample; 1 while all searches are exact. */
+/* The share of the ten nearest codes that walks found in the last sample; 1 while all searches are exact. */
 double vectors_recall(const struct vectors *v);
 
 struct vector_hit {
     uint32_t doc;
     float distance; /* COSINE 1 - cos, L2 its square, IP 1 - product: the nearest has the least */
 };
+struct vector_plan;
 struct vector_query {
     struct bytes blob; /* borrowed for the call */
     uint32_t k;        /* 0: all within the radius */
@@ -68,6 +73,7 @@ struct vector_query {
     bool exact;             /* looks at all vectors, whether or not there is a graph */
     vector_source *blob_of; /* for exact distances; may be NULL */
     void *ctx;
+    struct vector_plan *plan; /* team.h; may be NULL. Borrowed until the end. */
 };
 /* One search, in slices: vectors may be put and removed between them, the vectors themselves not freed.
  * RC_INVALID: the blob, as in vectors_put(). */

@@ -7,56 +7,9 @@
 #include "shard/base/crc.h"
 #include "shard/base/mem.h"
 
-#define LINKS_MAX 1024u /* m; more finds no more */
-#define FEW 2000u       /* take as long, looked at one by one, as a walk through the graph */
-/* Two vectors are blurred if 1 - cosine is below so many times what a code loses. Who chooses codes of less than 4 bits wants the
- * memory, and gets floats no sooner. */
-#define BLUR_LOSSES 4.0f
-#define LOSS_MAX 0.01f
-#define QUERY_LOSS 0.0003f
-
-struct vectors *vectors_new(const struct vector_opts *opts)
-{
-    const struct kernels *usable[KERNELS_MAX];
-    struct vectors *v = mem_zalloc(MEM_ENGINE, sizeof *v);
-    v->opts = *opts;
-    v->opts.m = opts->m < 2 ? 2 : opts->m < LINKS_MAX ? opts->m : LINKS_MAX;
-    if (v->opts.ef_construction < v->opts.m) v->opts.ef_construction = v->opts.m;
-    (void)kernels_usable(usable);
-    codec_init(&v->codec, opts->dim, opts->bits, opts->seed, usable[0]);
-    store_init(&v->store, v->codec.bytes, links_most(v, 0));
-    v->entry = NO_NODE;
-    v->floats_width = (opts->dim + 7) & ~7u;
-    float loss = v->codec.error * (float)v->codec.width + QUERY_LOSS;
-    v->blur = 2 * BLUR_LOSSES * (loss < LOSS_MAX ? loss : LOSS_MAX);
-    v->is_centred = v->codec.bits == 0;
-    v->few = FEW;
-    v->insert.id = NO_NODE;
-    v->build.v = v;
-    return v;
-}
-
 static size_t build_bytes(const struct vectors *v)
 {
     return v->probes == NULL ? 0 : (size_t)(2u * v->opts.m + 2) * v->codec.width;
-}
-
-void vectors_free(struct vectors *v)
-{
-    if (v == NULL) return;
-    sample_stop(v);
-    restore_free(v);
-    assert(v->searches == 0);
-    for (uint32_t id = 0; (id = store_next(&v->store, id)) != NO_NODE; id++)
-        graph_strip(v, store_node(&v->store, id));
-    insert_free(v);
-    repair_free(&v->repair);
-    seen_free(&v->spare);
-    store_free(&v->store);
-    codec_free(&v->codec);
-    mem_free(MEM_ENGINE, v->centre, sizeof *v->centre * v->floats_width);
-    mem_free(MEM_ENGINE, v->tail, sizeof *v->tail * v->tail_cap);
-    mem_free(MEM_ENGINE, v, sizeof *v);
 }
 
 static void tail_add(struct vectors *v, uint32_t id)
@@ -80,10 +33,11 @@ void tail_remove(struct vectors *v, uint32_t id)
     store_rest(&v->store, store_node(&v->store, v->tail[place]))->place = place;
 }
 
-static void strays_remove(struct vectors *v, uint32_t id)
+void tail_depart(struct vectors *v, uint32_t id)
 {
-    for (uint32_t i = 0; i < v->strays_count; i++)
-        if (v->strays[i] == id) v->strays[i--] = v->strays[--v->strays_count];
+    tail_remove(v, id);
+    v->recent[v->departures % RECENT_MAX] = id;
+    v->departures++;
 }
 
 /* No document has this node any more. */
@@ -92,23 +46,16 @@ static void drop(struct vectors *v, uint32_t id)
     struct node *n = store_node(&v->store, id);
     v->count--;
     v->changes++;
-    if (n->state == NODE_TWIN) {
-        twin_leave(v, id);
-        return;
-    }
-    if (n->state == NODE_LINKED) {
-        if (twin_inherit(v, id)) return;
-        strays_remove(v, id);
-        n->state = NODE_DEAD;
-        v->linked--;
-        v->dead++;
-        v->unproven++;
+    v->graph->count--;
+    v->graph->changes++;
+    if (n->state != NODE_TAIL) {
+        twin_remove(v, id);
         return;
     }
     tail_remove(v, id);
-    if (id == v->insert.id) { /* others link to it already */
+    if (id == v->insert.id) { /* others may link to it already */
+        v->graph->dead++;
         n->state = NODE_DEAD;
-        v->dead++;
         return;
     }
     node_give(v, id);
@@ -122,20 +69,44 @@ void vectors_remove(struct vectors *v, uint32_t doc)
 
 static bool may_link(const struct vectors *v)
 {
-    return v->is_centred && !v->is_held && v->restore == NULL;
+    return v->is_centred && !v->is_held && v->graph->restore_stage == RESTORE_NONE &&
+           !v->graph->is_closed;
 }
 
 /* Is a graph worth its links? Below that a search looks at all anyway. */
 static bool wants_link(const struct vectors *v)
 {
-    return v->insert.id != NO_NODE ||
-           (v->tail_count > 0 && may_link(v) && (v->entry != NO_NODE || v->count > v->few));
+    return v->tail_count > 0 && may_link(v) &&
+           (v->graph->entry != NO_NODE || v->count > member_few(v));
 }
 
-static void work_once(struct vectors *v)
+/* A chore may be out of date, and name a node that has been freed or used again since. */
+static void do_chore(struct vectors *v)
 {
-    if (wants_link(v)) insert_step(v);
-    if (v->insert.id == NO_NODE && repair_wanted(v)) repair_step(v);
+    uint32_t id = chore_take(v);
+    struct node *n = store_node(&v->store, id);
+    v->compared += 2;
+    if (n->state == NODE_SPENT) {
+        node_give(v, id);
+        return;
+    }
+    if (n->state != NODE_LINKED || (n->marks & MARK_WANTS_FLOATS) == 0) return;
+    bool has_floats = floats_fetch(v, n);
+    n->marks &= (uint8_t)~MARK_WANTS_FLOATS;
+    if (has_floats && may_link(v)) insert_again(v, id);
+}
+
+/* False: there was nothing to do. */
+static bool work_once(struct vectors *v)
+{
+    bool did = true;
+    if (v->insert.id == NO_NODE && v->has_chores)
+        do_chore(v);
+    else if (v->insert.id != NO_NODE || wants_link(v))
+        insert_step(v);
+    else
+        did = false;
+    return (v->insert.id == NO_NODE && upkeep_step(v)) || did;
 }
 
 static enum rc put_numbers(struct vectors *v, uint32_t doc, double *x, double norm, float *scratch)
@@ -149,6 +120,8 @@ static enum rc put_numbers(struct vectors *v, uint32_t doc, double *x, double no
     if (was != NO_NODE) drop(v, was);
     v->count++;
     v->changes++;
+    v->graph->count++;
+    v->graph->changes++;
     centre_choose(v);
     if (!v->opts.flat) tail_add(v, id);
     return RC_OK;
@@ -156,7 +129,8 @@ static enum rc put_numbers(struct vectors *v, uint32_t doc, double *x, double no
 
 static enum rc put(struct vectors *v, uint32_t doc, struct bytes blob, bool waits)
 {
-    uint32_t dim = v->opts.dim, waiting = v->tail_count > v->few ? v->tail_count : v->few;
+    uint32_t dim = v->opts.dim, few = member_few(v);
+    uint32_t waiting = v->tail_count > few ? v->tail_count : few;
     size_t bytes = sizeof(double) * dim + sizeof(float) * v->codec.width;
     double *x = mem_try_alloc(MEM_ENGINE, bytes), norm;
     if (x == NULL) return RC_NOMEM;
@@ -166,7 +140,7 @@ static enum rc put(struct vectors *v, uint32_t doc, struct bytes blob, bool wait
     if (rc == RC_OK) rc = put_numbers(v, doc, x, norm, (float *)(x + dim));
     /* Whoever writes faster than links are made waits for them, so that the tail does not grow. */
     while (waits && v->tail_count > waiting && may_link(v))
-        work_once(v);
+        (void)work_once(v);
     v->putting.blob = (struct bytes){0};
     mem_free(MEM_ENGINE, x, bytes);
     return rc;
@@ -184,26 +158,31 @@ enum rc vectors_put_later(struct vectors *v, uint32_t doc, struct bytes blob)
 
 uint64_t vectors_backlog(const struct vectors *v)
 {
-    return v->restore != NULL ? v->count : v->tail_count > 2 * v->few ? v->tail_count : 0;
+    if (v->graph->restore_stage != RESTORE_NONE) return v->count;
+    return v->tail_count > 2 * member_few(v) ? v->tail_count : 0;
+}
+
+/* All were removed: so is their memory. A step of the upkeep may be looking at any page. */
+static bool give_memory_back(struct vectors *v)
+{
+    if (v->store.taken > 0 || v->store.bytes == 0 || v->searches > 0) return true;
+    if (!upkeep_try_hold(v->graph)) return false;
+    if (!v->has_chores) store_clear(&v->store);
+    v->departures += RECENT_MAX + 1; /* The recent nodes have no pages any more. */
+    upkeep_release(v->graph);
+    return !v->has_chores;
 }
 
 bool vectors_work(struct vectors *v, uint32_t budget_us)
 {
     uint64_t before = v->compared;
-    for (; v->restore != NULL; restore_step(v))
+    if (v->graph->is_closed) return false;
+    centre_choose(v);
+    for (; restore_wanted(v); restore_step(v))
         if (graph_us(v, before) >= budget_us) return true;
-    while (wants_link(v) || repair_wanted(v) || sample_wanted(v)) {
+    while (work_once(v))
         if (graph_us(v, before) >= budget_us) return true;
-        if (wants_link(v) || repair_wanted(v))
-            work_once(v);
-        else
-            sample_step(v);
-    }
-    if (v->count == 0 && v->dead == 0 && v->searches == 0) {
-        store_free(&v->store); /* all were removed: so is their memory */
-        store_init(&v->store, v->codec.bytes, links_most(v, 0));
-    }
-    return false;
+    return !give_memory_back(v) || upkeep_wanted(v);
 }
 
 uint64_t vectors_count(const struct vectors *v)
@@ -213,7 +192,8 @@ uint64_t vectors_count(const struct vectors *v)
 
 uint64_t vectors_bytes(const struct vectors *v)
 {
+    uint64_t shared = sizeof *v->graph + sizeof *v->codec.signs * v->codec.rounds * v->codec.width +
+                      sizeof(float) * v->floats_width * (v->centre != NULL);
     return sizeof *v + v->store.bytes + build_bytes(v) + sizeof *v->tail * v->tail_cap +
-           sizeof *v->codec.signs * v->codec.rounds * v->codec.width +
-           sizeof(float) * v->floats_width * ((uint64_t)v->with_floats + (v->centre != NULL));
+           sizeof(float) * v->floats_width * v->with_floats + shared / v->graph->seats;
 }

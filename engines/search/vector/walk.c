@@ -18,9 +18,8 @@ struct probe graph_probe(const struct vectors *v, uint32_t node, uint32_t room)
 
 /* ---- who was seen */
 
-void seen_grow(struct seen *s, const struct vectors *v)
+void seen_grow(struct seen *s, uint32_t words)
 {
-    uint32_t words = (store_end(&v->store) + 63) / 64;
     if (words <= s->words) return;
     s->bits = mem_resize(MEM_ENGINE, s->bits, sizeof *s->bits * s->words, sizeof *s->bits * words);
     memset(s->bits + s->words, 0, sizeof *s->bits * (words - s->words));
@@ -30,7 +29,7 @@ void seen_grow(struct seen *s, const struct vectors *v)
 void seen_clear(struct seen *s, const struct vectors *v)
 {
     if (s->words > 0) memset(s->bits, 0, sizeof *s->bits * s->words);
-    seen_grow(s, v);
+    seen_grow(s, (store_end(&v->store) + 63) / 64);
 }
 
 void seen_free(struct seen *s)
@@ -41,25 +40,25 @@ void seen_free(struct seen *s)
 
 /* ---- walking */
 
-uint32_t graph_descend(struct vectors *v, const struct probe *p, uint32_t level)
+uint32_t graph_descend(struct vectors *v, const struct probe *p, uint32_t entry, uint32_t level)
 {
-    const struct node *nodes[BATCH] = {store_node(&v->store, v->entry)};
+    const struct node *nodes[BATCH] = {store_node(&v->store, entry)};
     float distances[BATCH];
-    uint32_t at = v->entry;
+    uint32_t at = entry, ids[BATCH];
     graph_distances(v, p, nodes, 1, distances);
     uint64_t best = near_key(distances[0], at);
-    for (uint32_t l = v->top; l > level; l--)
+    for (uint32_t l = node_level(nodes[0]); l > level; l--)
         for (bool moved = true; moved;) {
             uint32_t count;
-            const uint32_t *links = links_of(v, store_node(&v->store, at), l, &count);
+            const node_link *links = links_of(v, store_node(&v->store, at), l, &count);
             moved = false;
             for (uint32_t from = 0; from < count; from += BATCH) {
                 uint32_t some = count - from < BATCH ? count - from : BATCH;
                 for (uint32_t i = 0; i < some; i++)
-                    nodes[i] = store_node(&v->store, links[from + i]);
+                    nodes[i] = store_node(&v->store, ids[i] = links[from + i]);
                 graph_distances(v, p, nodes, some, distances);
                 for (uint32_t i = 0; i < some; i++) {
-                    uint64_t key = near_key(distances[i], links[from + i]);
+                    uint64_t key = near_key(distances[i], ids[i]);
                     if (key >= best) continue;
                     best = key;
                     moved = true;
@@ -68,23 +67,6 @@ uint32_t graph_descend(struct vectors *v, const struct probe *p, uint32_t level)
             at = (uint32_t)best;
         }
     return at;
-}
-
-bool walk_passes(const struct walk *w, uint32_t id)
-{
-    uint32_t doc = store_doc(&w->v->store, id);
-    return doc < w->docs_max && (w->only[doc / 64] >> doc % 64 & 1) != 0;
-}
-
-void walk_twins(struct walk *w, uint32_t id, float distance, uint32_t most, struct nearest *near)
-{
-    struct vectors *v = w->v;
-    while (most > 0 && (id = store_node(&v->store, id)->next) != NO_NODE) {
-        v->compared++;
-        if (w->only != NULL && !walk_passes(w, id)) continue;
-        nearest_push(near, near_key(distance, id));
-        most--;
-    }
 }
 
 static void look_at(struct walk *w, const uint32_t *ids, uint32_t count)
@@ -96,14 +78,12 @@ static void look_at(struct walk *w, const uint32_t *ids, uint32_t count)
         nodes[i] = store_node(&v->store, ids[i]);
     graph_distances(v, &w->probe, nodes, count, distances);
     for (uint32_t i = 0; i < count; i++) {
-        bool hidden =
-            nodes[i]->state != NODE_LINKED || (w->only != NULL && !walk_passes(w, ids[i]));
+        bool hidden = nodes[i]->state != NODE_LINKED || !walk_passes(w, ids[i]);
         beam_push(&w->beam, distances[i], ids[i], hidden);
         if (w->within == NULL) continue;
         float slack = graph_slack(v, &w->probe, nodes[i], distances[i], SLACK_LIKELY);
         if (distances[i] - slack > w->radius) continue;
         nearest_push(w->within, near_key(distances[i], ids[i]));
-        walk_twins(w, ids[i], distances[i], UINT32_MAX, w->within);
     }
 }
 
@@ -133,35 +113,40 @@ static void hop_over(struct walk *w, uint32_t node, struct batch *b)
 {
     uint32_t count;
     struct node *n = store_node(&w->v->store, node);
-    const uint32_t *links = links_of(w->v, n, 0, &count);
+    const node_link *links = links_of(w->v, n, 0, &count);
     batch_add(w, b, node, n->next != NO_NODE);
-    for (uint32_t i = 0; i < count; i++)
-        if (walk_passes(w, links[i])) batch_add(w, b, links[i], !seen_add(&w->seen, links[i]));
+    for (uint32_t i = 0; i < count; i++) {
+        uint32_t id = links[i];
+        if (walk_passes(w, id)) batch_add(w, b, id, !seen_add(&w->seen, id));
+    }
 }
 
 void walk_neighbours(struct walk *w, uint32_t node, uint32_t level)
 {
     struct batch b;
     uint32_t count;
-    const uint32_t *links = links_of(w->v, store_node(&w->v->store, node), level, &count);
+    const node_link *links = links_of(w->v, store_node(&w->v->store, node), level, &count);
     b.count = 0;
     for (uint32_t i = 0; i < count; i++) {
-        bool is_new = !seen_add(&w->seen, links[i]);
-        if (unlikely(w->hop) && is_new && !walk_passes(w, links[i]))
-            hop_over(w, links[i], &b);
+        uint32_t id = links[i];
+        bool is_new = !seen_add(&w->seen, id);
+        if (unlikely(w->hop) && is_new && !walk_passes(w, id))
+            hop_over(w, id, &b);
         else
-            batch_add(w, &b, links[i], is_new);
+            batch_add(w, &b, id, is_new);
     }
     if (b.count > 0) look_at(w, b.ids, b.count);
 }
 
 void walk_strays(struct walk *w)
 {
-    const struct vectors *v = w->v;
+    const struct graph *g = w->v->graph;
     struct batch b;
     b.count = 0;
-    for (uint32_t i = 0; i < v->strays_count; i++)
-        batch_add(w, &b, v->strays[i], !seen_add(&w->seen, v->strays[i]));
+    for (uint32_t i = 0; i < g->strays_count; i++) {
+        uint32_t id = g->strays[i];
+        batch_add(w, &b, id, !seen_add(&w->seen, id));
+    }
     if (b.count > 0) look_at(w, b.ids, b.count);
 }
 

@@ -35,10 +35,10 @@ static uint32_t unreached(struct vectors *v)
     struct seen seen = {0};
     uint32_t *open = calloc(store_end(&v->store), sizeof *open), count = 1, links_count, lost = 0;
     seen_clear(&seen, v);
-    open[0] = v->entry;
-    (void)seen_add(&seen, v->entry);
+    open[0] = v->graph->entry;
+    (void)seen_add(&seen, v->graph->entry);
     while (count > 0) {
-        const uint32_t *links = links_of(v, store_node(&v->store, open[--count]), 0, &links_count);
+        const node_link *links = links_of(v, store_node(&v->store, open[--count]), 0, &links_count);
         for (uint32_t i = 0; i < links_count; i++)
             if (!seen_add(&seen, links[i])) open[count++] = links[i];
     }
@@ -52,8 +52,8 @@ static uint32_t unreached(struct vectors *v)
 /* Few are lost at any time, none once they were looked for. */
 static void expect_reached(struct vfix *f)
 {
-    assert_in_range(unreached(f->v), 0, f->v->linked / 500);
-    f->v->unproven = f->v->linked;
+    assert_in_range(unreached(f->v), 0, f->v->graph->linked / 500);
+    f->v->graph->unproven = f->v->graph->linked;
     vfix_settle(f);
     assert_int_equal(unreached(f->v), 0);
 }
@@ -94,7 +94,7 @@ static void test_recall(void **state)
         vfix_open(&f, &opts, 2300);
         fill(&f, &r, 0, 2300, 20);
         vfix_settle(&f);
-        assert_int_equal(f.v->linked, 2300);
+        assert_int_equal(f.v->graph->linked, 2300);
         expect_reached(&f);
         double found = recall(&f, &r, 50, NULL, 0);
         print_message("metric %d: %.3f\n", metric, found);
@@ -251,13 +251,13 @@ static void test_programs(void **state)
             assert_true(recall(&f, &r, 5, NULL, 0) > 0.85);
         }
         vfix_settle(&f);
-        if (f.v->entry != NO_NODE) expect_reached(&f);
+        if (f.v->graph->entry != NO_NODE) expect_reached(&f);
         for (uint32_t doc = 0; doc < DOCS; doc++)
             vfix_remove(&f, doc);
         vfix_settle(&f);
         assert_int_equal(vectors_count(f.v), 0);
-        assert_int_equal(f.v->entry, NO_NODE);
-        assert_int_equal(f.v->dead, 0);
+        assert_int_equal(f.v->graph->entry, NO_NODE);
+        assert_int_equal(f.v->graph->dead, 0);
         vfix_close(&f);
     }
 }
@@ -329,7 +329,7 @@ static void test_outliers(void **state)
     fill(&f, &r, 500, 1000, 5);
     vfix_settle(&f);
     assert_int_equal(find_themselves(&f, 1000, 1001), 1);
-    const float *entry = f.rows + store_doc(&f.v->store, f.v->entry) * 16;
+    const float *entry = f.rows + store_doc(&f.v->store, f.v->graph->entry) * 16;
     struct vector_hit near[60];
     assert_int_equal(vfix_exact(&f, entry, NULL, near, 60), 60);
     for (uint32_t i = 0; i < 60; i++)

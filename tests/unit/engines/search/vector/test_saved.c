@@ -81,11 +81,12 @@ static void test_restored(void **state)
         struct buf records = saved();
         fill(&f, changes[i][0], true);
         assert_false(vectors_have_graph(f.v));
-        vectors_restore(f.v, &records, doc_of);
+        vectors_restore(f.v, &records, 0, doc_of);
+        vectors_hold(f.v, false);
         assert_true(vectors_work(f.v, 20) && recall(&f) == 1);
         vfix_settle(&f);
         assert_int_equal(vectors_restored(f.v), changes[i][1]);
-        assert_int_equal(f.v->linked, DOCS);
+        assert_int_equal(f.v->graph->linked, DOCS);
         assert_true(recall(&f) > 0.9);
         vfix_close(&f);
     }
@@ -106,11 +107,12 @@ static void test_damaged(void **state)
             records.data[rng_below(&r, records.len)] ^= (uint8_t)(1u << rng_below(&r, 8));
         if (seed % 12 == 11) records.len = rng_below(&r, records.len);
         fill(&f, 0, true);
-        vectors_restore(f.v, &records, doc_of);
+        vectors_restore(f.v, &records, 0, doc_of);
+        vectors_hold(f.v, false);
         for (uint32_t i = 0; i < 100 && vectors_work(f.v, 10); i++)
             (i % 2 == 0 ? vfix_remove : vfix_put)(&f, (uint32_t)rng_below(&r, DOCS));
         vfix_settle(&f);
-        assert_int_equal(f.v->linked, vectors_count(f.v));
+        assert_int_equal(f.v->graph->linked, vectors_count(f.v));
         assert_true(recall(&f) > 0.9);
         vfix_close(&f);
     }

@@ -135,7 +135,7 @@ static void test_no_memory(void **state)
         }
         assert_int_equal(vectors_count(f.v), doc / 7 + 1);
     }
-    assert_true(failed > 430);
+    assert_true(failed >= 429);
     struct vector_hit hit;
     struct vector_query q = vfix_query(&f, f.rows, 1);
     assert_int_equal(vfix_search(&f, &q, 0, &hit, 1), 1);

@@ -1,0 +1,275 @@
+/* engines/search/vector/plan.c: the part of a search that is done once for all members: reading the query, and walking the graph.
+ * It runs on the thread of any one member, and reads only codes and links.
+ *
+ * Who is looked at, by how many may be found (measured with 50,000 vectors of 384 numbers, 4 bits):
+ *   few                    all of them, one by one: exact, and no slower
+ *   under a sixth of all   the graph, hopping over the others
+ *   more                   the graph, walking through the others
+ * A filter may have taken all that lies around the query: a walk that has cost as much as looking at all is given up. */
+#include <math.h>
+
+#include "engines/search/vector/blob.h"
+#include "engines/search/vector/graph.h"
+#include "shard/base/mem.h"
+
+#define EF_MIN 64u
+#define EF_GRAPH_MAX 4096u /* above, a walk costs more than it spares */
+#define STEP_WALKED 8u
+#define PREFETCHED 256u
+#define GUESS_SLACKS 0.5f /* Above the k-th estimate. */
+
+/* ---- the query */
+
+static bool is_ranged(const struct vector_query *q)
+{
+    return q->k == 0 || q->radius > 0;
+}
+
+static uint32_t k_of(const struct vector_query *q)
+{
+    return q->k < STORE_NODES_MAX / 4 ? q->k : STORE_NODES_MAX / 4;
+}
+
+static uint32_t ef_of(const struct vector_query *q)
+{
+    uint32_t k = k_of(q), ef = q->ef != 0 ? q->ef : k > EF_MIN / 4 ? 4 * k : EF_MIN;
+    return !is_ranged(q) && ef < k ? k : ef;
+}
+
+static size_t plan_bytes(uint32_t seats)
+{
+    return sizeof(struct vector_plan) + seats * sizeof *((struct vector_plan *)NULL)->of;
+}
+
+/* The room holds a copy of the vector, then the probe's floats and steps. */
+void plan_probe(const struct vectors *v, const struct vector_plan *plan, float *room,
+                struct probe *out)
+{
+    double *copy = memcpy(room, plan->x, sizeof *plan->x * plan->dim);
+    graph_query(v, copy, plan->norm, (float *)(copy + plan->dim), out);
+}
+
+enum rc vector_plan_new(struct vectors *v, const struct vector_query *q, struct vector_plan **out)
+{
+    struct vector_plan *p = mem_zalloc(MEM_ENGINE, plan_bytes(v->graph->seats));
+    centre_choose(v);
+    p->graph_id = v->graph->id;
+    p->seats = v->graph->seats;
+    p->dim = v->opts.dim;
+    p->best.want = p->k = k_of(q);
+    p->ef = ef_of(q);
+    p->radius = q->radius;
+    p->ranged = is_ranged(q);
+    p->is_centred = v->is_centred;
+    p->within.want = NEAREST_ALL;
+    atomic_init(&p->bar, p->guess = INFINITY);
+    pthread_mutex_init(&p->lock, NULL);
+    for (uint32_t seat = 0; seat < p->seats; seat++)
+        p->of[seat].candidates.tag = MEM_ENGINE;
+    p->room_bytes = sizeof *p->x * p->dim + sizeof(float) * (v->floats_width + v->codec.width);
+    p->x = mem_try_alloc(MEM_ENGINE, sizeof *p->x * p->dim);
+    p->room = mem_try_alloc(MEM_ENGINE, p->room_bytes);
+    enum rc rc = p->x == NULL || p->room == NULL
+                     ? RC_NOMEM
+                     : blob_read(v->opts.type, p->dim, q->blob, p->x, &p->norm);
+    if (rc != RC_OK) {
+        vector_plan_free(p);
+        return rc;
+    }
+    plan_probe(v, p, p->room, &p->walk.probe);
+    *out = p;
+    return RC_OK;
+}
+
+void vector_plan_free(struct vector_plan *p)
+{
+    if (p == NULL) return;
+    assert(p->stage == PLAN_SCANS || p->stage == PLAN_HAS_WALKED);
+    for (uint32_t seat = 0; seat < p->seats; seat++)
+        buf_free(&p->of[seat].candidates);
+    beam_free(&p->walk.beam);
+    nearest_free(&p->within);
+    nearest_free(&p->best);
+    pthread_mutex_destroy(&p->lock);
+    mem_free(MEM_ENGINE, p->x, sizeof *p->x * p->dim);
+    mem_free(MEM_ENGINE, p->room, p->room_bytes);
+    mem_free(MEM_ENGINE, p, plan_bytes(p->seats));
+}
+
+/* ---- walking or scanning */
+
+static bool is_worth_walking(const struct vectors *v, const struct vector_query *q,
+                             uint64_t passing, bool *hops_out)
+{
+    const struct graph *g = v->graph;
+    uint32_t ef = ef_of(q);
+    if (q->exact || g->is_closed || g->entry == NO_NODE || ef > EF_GRAPH_MAX || passing <= v->few)
+        return false;
+    double share = fmin(1, (double)passing / fmax(1, g->count));
+    if (share < 0.05) return false; /* hops would miss one in ten */
+    /* What either way costs, in codes compared in order. */
+    double over = 200.0 * ef, through = 31.0 * ef / share;
+    *hops_out = over < through && !is_ranged(q);
+    return (double)passing > (*hops_out ? over : through);
+}
+
+bool vector_plan_would_walk(const struct vectors *v, const struct vector_query *q)
+{
+    bool hops;
+    uint64_t own = q->only != NULL && q->only_count < v->count ? q->only_count : v->count;
+    return own > 0 && is_worth_walking(v, q, own * v->graph->count / v->count, &hops);
+}
+
+void vector_plan_guess(struct vector_plan *p)
+{
+    p->guesses = true;
+}
+
+void vector_plan_walk(struct vectors *v, struct vector_plan *p, const struct vector_query *q,
+                      const struct vector_filter *filters)
+{
+    struct graph *g = v->graph;
+    uint64_t all = g->count, passing = filters == NULL ? all : 0;
+    for (uint32_t seat = 0; filters != NULL && seat < g->seats; seat++)
+        passing += filters[seat].count;
+    p->passing = passing < all ? passing : all;
+    if (!is_worth_walking(v, q, p->passing, &p->walk.hop) || !p->is_centred) return;
+    for (uint32_t seat = 0; seat < g->seats; seat++) {
+        const struct vectors *member = g->members[seat];
+        p->of[seat].departures = member != NULL ? member->departures : 0;
+    }
+    p->epoch = graph_enter(g);
+    p->stage = PLAN_WALKS;
+    uint32_t entry = g->entry;
+    if (entry == NO_NODE) {
+        vector_plan_stop(v, p);
+        return;
+    }
+    p->walk.v = v;
+    p->walk.filters = filters;
+    p->walk.within = p->ranged ? &p->within : NULL;
+    p->walk.radius = p->radius;
+    p->walk.seen = v->spare;
+    v->spare = (struct seen){0};
+    seen_clear(&p->walk.seen, v);
+    walk_begin(&p->walk, p->ef, graph_descend(v, &p->walk.probe, entry, 0));
+    walk_strays(&p->walk);
+}
+
+void vector_plan_stop(struct vectors *v, struct vector_plan *p)
+{
+    if (p->stage != PLAN_WALKS && p->stage != PLAN_SPREADS) return;
+    graph_leave(v->graph, p->epoch);
+    p->stage = PLAN_SCANS;
+    if (p->walk.seen.words > v->spare.words) {
+        seen_free(&v->spare);
+        v->spare = p->walk.seen;
+    } else {
+        seen_free(&p->walk.seen);
+    }
+}
+
+/* ---- candidates */
+
+static void add_candidate(struct vector_plan *p, uint32_t id, float least)
+{
+    const struct store *s = &p->walk.v->store;
+    const struct candidate c = {store_doc(s, id), id, isnan(least) ? -INFINITY : least};
+    buf_add(&p->of[store_seat(s, id)].candidates, &c, sizeof c);
+    p->found++;
+}
+
+/* The node if it may be found, and as many of its twins as are wanted. */
+static void add_node(struct vector_plan *p, uint32_t id, float least)
+{
+    struct vectors *v = p->walk.v;
+    const struct node *n = store_node(&v->store, id);
+    if (n->state == NODE_LINKED && !node_is_hollow(n) && walk_passes(&p->walk, id))
+        add_candidate(p, id, least);
+    if (n->next == NO_NODE) return;
+    pthread_mutex_lock(&v->graph->lock);
+    for (uint32_t most = p->ranged ? UINT32_MAX : p->k;
+         most > 0 && (id = store_node(&v->store, id)->next) != NO_NODE; v->compared++) {
+        if (!walk_passes(&p->walk, id)) continue;
+        add_candidate(p, id, least);
+        most--;
+    }
+    pthread_mutex_unlock(&v->graph->lock);
+}
+
+/* Too few: the filter's documents lie where no way led, or have not been linked. */
+static void end_walk(struct vectors *v, struct vector_plan *p)
+{
+    const struct beam *b = &p->walk.beam;
+    float guess = -INFINITY;
+    for (uint32_t i = 0; i < b->count && i < PREFETCHED; i++) {
+        __builtin_prefetch(store_node(&v->store, beam_node(b->items[i])));
+        __builtin_prefetch(store_doc_at(&v->store, beam_node(b->items[i])));
+    }
+    for (uint32_t i = 0; i < b->count && !p->ranged; i++) {
+        uint32_t id = beam_node(b->items[i]);
+        const struct node *n = store_node(&v->store, id);
+        float distance = near_distance(b->items[i]);
+        /* It may have got its floats since, and the slack would be too small for the estimate. */
+        if (node_has_floats(n)) graph_distances(v, &p->walk.probe, &n, 1, &distance);
+        float slack = graph_slack(v, &p->walk.probe, n, distance, SLACK_LIKELY);
+        if (p->found < p->k) guess = fmaxf(guess, distance + GUESS_SLACKS * slack);
+        add_node(p, id, distance - slack);
+    }
+    vector_plan_stop(v, p);
+    if (!p->ranged && p->found < p->k) return;
+    p->stage = PLAN_HAS_WALKED;
+    p->guesses = p->guesses && !p->ranged && p->found >= 2 * p->k; /* Or there is little to save. */
+    if (p->guesses) p->bar = p->guess = guess;
+}
+
+/* Follows the links of one node. All that are within a radius lie together: from those found on, the neighbours of each. */
+static bool walk_once(struct vector_plan *p)
+{
+    if (p->stage == PLAN_WALKS && walk_on(&p->walk, 0)) return true;
+    if (p->at == p->within.count) return false;
+    p->stage = PLAN_SPREADS;
+    uint64_t key = p->within.items[p->at++];
+    add_node(p, (uint32_t)key, near_distance(key));
+    walk_neighbours(&p->walk, (uint32_t)key, 0);
+    return true;
+}
+
+bool vector_plan_step(struct vectors *v, struct vector_plan *p, uint32_t budget_us)
+{
+    uint64_t before = v->compared;
+    p->walk.v = v;
+    while (p->stage == PLAN_WALKS || p->stage == PLAN_SPREADS) {
+        uint64_t last = v->compared;
+        bool more = true;
+        if (graph_us(v, before) > budget_us) return true;
+        for (uint32_t i = 0; i < STEP_WALKED && more; i++)
+            more = walk_once(p);
+        p->spent += v->compared - last;
+        if (!more)
+            end_walk(v, p);
+        else if (2 * p->spent > p->passing + v->few)
+            vector_plan_stop(v, p);
+    }
+    return false;
+}
+
+/* ---- what the members tell each other */
+
+bool vector_plan_failed(const struct vector_plan *p)
+{
+    if (p->stage != PLAN_HAS_WALKED || p->ranged) return false;
+    bool has_k = p->best.count == p->k && near_distance(p->best.items[0]) <= p->guess;
+    return p->lost > (p->found - p->k) / 2 || (p->guesses && !has_k);
+}
+
+void plan_share(struct vector_plan *p, const struct vector_hit *hits, uint32_t count)
+{
+    if (count == 0 || hits[0].distance > p->bar) return;
+    pthread_mutex_lock(&p->lock);
+    for (uint32_t i = 0; i < count; i++)
+        nearest_push(&p->best, near_key(hits[i].distance, 0));
+    if (p->best.count == p->k && near_distance(p->best.items[0]) < p->bar)
+        p->bar = near_distance(p->best.items[0]);
+    pthread_mutex_unlock(&p->lock);
+}
