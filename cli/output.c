@@ -72,12 +72,12 @@ void output_escape(struct buf *to, struct bytes text, bool quoted)
 
 /* ---- cells */
 
-struct unit {
+struct wal_record {
     double size; /* 0 ends the list */
     const char *name;
 };
 
-static void add_with_unit(double n, const struct unit *unit)
+static void add_with_unit(double n, const struct wal_record *unit)
 {
     while (unit[1].size != 0 && n >= unit[1].size)
         unit++;
@@ -87,7 +87,7 @@ static void add_with_unit(double n, const struct unit *unit)
 
 static void add_cell(const struct cell *c)
 {
-    static const struct unit units[][7] = {
+    static const struct wal_record units[][7] = {
         [CELL_NUMBER] = {{1, ""}},
         [CELL_BYTES] =
             {{1, " B"}, {0x1p10, " KiB"}, {0x1p20, " MiB"}, {0x1p30, " GiB"}, {0x1p40, " TiB"}},

@@ -118,4 +118,4 @@ static void look_again(struct worker *w, int64_t now_ms)
 }
 
 const struct worker_part client_evict_part = {
-    .state_bytes = sizeof(struct client_evict), .pass_end = look, .cron = look_again};
+    .state_bytes = sizeof(struct client_evict), .iteration_end = look, .cron = look_again};

@@ -19,7 +19,7 @@
 #include "shard/rt/sock.h"
 
 /* Reading from the socket pauses when this much input is waiting to run. */
-#define IN_PAUSE_BYTES (4 * PASS_CONN_BYTES_MAX)
+#define IN_PAUSE_BYTES (4 * ITERATION_CONN_BYTES_MAX)
 #define IDLE_KEEP_BYTES 512 /* Larger buffers are freed after an idle second. */
 /* A larger `held` buffer is compacted once most of it has been sent. */
 #define HELD_TIDY_BYTES (64u << 10)
@@ -173,7 +173,7 @@ void conn__move(struct conn *c, struct worker *to)
     delist(c);
     c->worker = to;
     enlist(c);
-    c->gate_lsn = c->skip_batch = 0;
+    c->commit_lsn = c->skip_batch = 0;
     conn_review(c);
 }
 
@@ -234,7 +234,7 @@ void conn_close_now(struct conn *c)
     if (c->flags & CONN_CLOSING) return;
     struct worker *w = c->worker;
     if (c->flags & CONN_DIRTY) UNLINK(w->dirty, c, dirty_next);
-    if (c->flags & CONN_GATED) UNLINK(w->gated, c, gated_next);
+    if (c->flags & CONN_AWAITS_COMMIT) UNLINK(w->awaits_commit, c, next_awaiting_commit);
     if (c->leaves) UNLINK(w->leaving, c, leaving_next);
     if (c->is_gathered) UNLINK(w->txn.gathered, c, gathered_next);
     if (c->flags & CONN_WAIT_ROOM) dispatch_leave_room(w, c);
@@ -467,7 +467,8 @@ bool conn__fill(struct worker *w, struct conn *c)
     if (unlikely(c->steps || c->unran > 0)) dispatch_begin_step(c);
     for (;;) {
         if (c->flags & (CONN_CLOSING | CONN_WAITS | CONN_CLOSE_AFTER_REPLY)) return true;
-        if (c->pass_bytes >= PASS_CONN_BYTES_MAX || c->pass_commands >= PASS_CONN_COMMANDS_MAX)
+        if (c->iteration_bytes >= ITERATION_CONN_BYTES_MAX ||
+            c->iteration_commands >= ITERATION_CONN_COMMANDS_MAX)
             return true;
         if (w->batch_count == BATCH_MAX) return false;
         struct bytes in = conn_input(c);
@@ -488,9 +489,9 @@ bool conn__fill(struct worker *w, struct conn *c)
             break;
         }
         c->parsed += request.wire_bytes;
-        c->pass_bytes +=
+        c->iteration_bytes +=
             (uint32_t)(request.wire_bytes > UINT32_MAX / 2 ? UINT32_MAX / 2 : request.wire_bytes);
-        c->pass_commands++;
+        c->iteration_commands++;
         struct queued *q = queue(w, c);
         if (request.argc > 0) prepare(w, c, q, &request);
         if (unlikely(c->steps) && request.argc > 0 && dispatch_ends_step(w, c, &q->rq)) return true;
@@ -520,7 +521,7 @@ void conn__settle(struct conn *c)
         consume(c);
     }
     c->parsed = c->consumed = 0;
-    c->pass_bytes = c->pass_commands = 0;
+    c->iteration_bytes = c->iteration_commands = 0;
     if (c->in.len == 0 && c->in.cap > FREE_SLICE_BYTES) buf_shrink(&c->in, 0);
 }
 
@@ -539,15 +540,15 @@ void conn_unblock(struct conn *c, uint32_t flag)
 
 /* ---- Keeping replies in the order of their requests */
 
-static void mark_gate(struct conn *c, size_t start)
+static void mark_commit_wait(struct conn *c, size_t start)
 {
     struct worker *w = c->worker;
-    if (c->gate_lsn <= shard_released(&w->shard)) return;
+    if (c->commit_lsn <= shard_released(&w->shard)) return;
     uint64_t end = c->out_begin + c->out.len;
     if (c->marks_count > 0) {
-        struct gate_mark *last =
+        struct commit_wait_mark *last =
             &c->marks[(c->marks_head + c->marks_count - 1) & (c->marks_cap - 1)];
-        if (last->lsn == c->gate_lsn) {
+        if (last->lsn == c->commit_lsn) {
             last->end = end;
             return;
         }
@@ -556,7 +557,7 @@ static void mark_gate(struct conn *c, size_t start)
     }
     if (c->marks_count == c->marks_cap) {
         uint32_t cap = c->marks_cap == 0 ? 8 : c->marks_cap * 2;
-        struct gate_mark *marks = mem_alloc(MEM_CONN, cap * sizeof *marks);
+        struct commit_wait_mark *marks = mem_alloc(MEM_CONN, cap * sizeof *marks);
         for (uint32_t i = 0; i < c->marks_count; i++)
             marks[i] = c->marks[(c->marks_head + i) & (c->marks_cap - 1)];
         mem_free(MEM_CONN, c->marks, c->marks_cap * sizeof *c->marks);
@@ -565,11 +566,11 @@ static void mark_gate(struct conn *c, size_t start)
         c->marks_head = 0;
     }
     c->marks[(c->marks_head + c->marks_count++) & (c->marks_cap - 1)] =
-        (struct gate_mark){.end = end, .lsn = c->gate_lsn};
-    if (!(c->flags & CONN_GATED)) {
-        c->flags |= CONN_GATED;
-        c->gated_next = w->gated;
-        w->gated = c;
+        (struct commit_wait_mark){.end = end, .lsn = c->commit_lsn};
+    if (!(c->flags & CONN_AWAITS_COMMIT)) {
+        c->flags |= CONN_AWAITS_COMMIT;
+        c->next_awaiting_commit = w->awaits_commit;
+        w->awaits_commit = c;
     }
 }
 
@@ -592,10 +593,10 @@ static struct pend *push_pend(struct conn *c)
 }
 
 /* True if a reply of c depends on something that is not yet safe in this shard's WAL. */
-static inline bool is_gated(const struct conn *c)
+static inline bool awaits_commit_now(const struct conn *c)
 {
     const struct shard *shard = &c->worker->shard;
-    return unlikely(shard->waits) && c->gate_lsn > shard_released(shard);
+    return unlikely(shard->waits) && c->commit_lsn > shard_released(shard);
 }
 
 /* Queues the bytes written to `held` from `start` on, behind all earlier replies. */
@@ -606,13 +607,13 @@ static void hold_back(struct conn *c, size_t start)
     c->held_bytes += len;
     if (last->parts_left == 0 && last->off + last->len == start) {
         last->len += len;
-        last->gated |= is_gated(c);
+        last->awaits_commit |= awaits_commit_now(c);
         return;
     }
     struct pend *p = push_pend(c);
     p->off = start;
     p->len = len;
-    p->gated = is_gated(c);
+    p->awaits_commit = awaits_commit_now(c);
 }
 
 void conn_reply_end(struct conn *c, const struct reply *r, size_t start)
@@ -630,7 +631,7 @@ void conn_reply_end(struct conn *c, const struct reply *r, size_t start)
     }
     if (to->len == start) return;
     if (likely(to == &c->out)) {
-        if (unlikely(c->worker->shard.waits)) mark_gate(c, start);
+        if (unlikely(c->worker->shard.waits)) mark_commit_wait(c, start);
         conn__dirty(c);
         return;
     }
@@ -674,7 +675,7 @@ static void append_out(struct conn *c, const uint8_t *data, size_t len)
     if (len == 0) return;
     size_t start = c->out.len;
     buf_add(&c->out, data, len);
-    if (unlikely(c->worker->shard.waits)) mark_gate(c, start);
+    if (unlikely(c->worker->shard.waits)) mark_commit_wait(c, start);
     conn__dirty(c);
 }
 
@@ -726,7 +727,7 @@ void conn_answer(struct conn *c, uint32_t number, struct bytes wire)
     if (number != c->pends_head) {
         p->off = c->held.len;
         p->len = wire.len;
-        p->gated = is_gated(c);
+        p->awaits_commit = awaits_commit_now(c);
         buf_add(&c->held, wire.data, wire.len);
         c->held_bytes += wire.len;
         return;
@@ -742,7 +743,7 @@ bool conn_is_next(struct conn *c, uint32_t number)
 
 void conn_answered(struct conn *c, size_t start)
 {
-    if (unlikely(c->worker->shard.waits)) mark_gate(c, start);
+    if (unlikely(c->worker->shard.waits)) mark_commit_wait(c, start);
     conn__dirty(c);
     has_run(c, conn_pend_at(c, c->pends_head));
     leave_head(c);
@@ -838,7 +839,7 @@ static void send_prefix(struct conn *c, size_t len)
 }
 
 /* Moves a large `out` buffer to the queue of chunks. Output in a commit wait stays in `out`,
- * because the gate marks refer to it there. */
+ * because the commit-wait marks refer to it there. */
 static void set_aside(struct conn *c)
 {
     if (likely(c->out.len < PIECE_BYTES_MIN) || c->marks_count > 0 || c->far_from != FAR_NONE)
@@ -946,7 +947,7 @@ static void on_sent(struct io_stream *s, int32_t err)
 static bool pass_marks(struct conn *c, uint64_t lsn)
 {
     while (c->marks_count > 0) {
-        struct gate_mark *m = &c->marks[c->marks_head & (c->marks_cap - 1)];
+        struct commit_wait_mark *m = &c->marks[c->marks_head & (c->marks_cap - 1)];
         if (m->lsn > lsn) return false;
         c->open_end = m->end;
         c->marks_head++;
@@ -957,17 +958,17 @@ static bool pass_marks(struct conn *c, uint64_t lsn)
 
 void conn__durable(struct worker *w, uint64_t lsn)
 {
-    struct conn **link = &w->gated;
+    struct conn **link = &w->awaits_commit;
     while (*link != NULL) {
         struct conn *c = *link;
         uint32_t before = c->marks_count;
         bool all = pass_marks(c, lsn);
         if (c->marks_count != before) conn__dirty(c);
         if (all) {
-            c->flags &= ~(uint32_t)CONN_GATED;
-            *link = c->gated_next;
+            c->flags &= ~(uint32_t)CONN_AWAITS_COMMIT;
+            *link = c->next_awaiting_commit;
         } else {
-            link = &c->gated_next;
+            link = &c->next_awaiting_commit;
         }
     }
 }
@@ -990,13 +991,13 @@ static void add_unknown(struct conn *c, const uint8_t *replies, size_t len, stru
     }
 }
 
-/* Gate marks fall between whole replies, so the output can be split at one. */
+/* Commit-wait marks fall between whole replies, so the output can be split at one. */
 void conn__fail_output(struct conn *c)
 {
     uint64_t from = c->marks_count > 0 && c->open_end < c->far_from ? c->open_end : c->far_from;
     size_t at = (size_t)(from - c->out_begin);
     assert(at <= c->out.len);
-    if (c->flags & CONN_GATED) UNLINK(c->worker->gated, c, gated_next);
+    if (c->flags & CONN_AWAITS_COMMIT) UNLINK(c->worker->awaits_commit, c, next_awaiting_commit);
     c->far_from = FAR_NONE;
     struct buf out;
     buf_init(&out, MEM_CONN);
@@ -1005,12 +1006,12 @@ void conn__fail_output(struct conn *c)
     buf_free(&c->out);
     c->out = out;
     c->marks_count = 0;
-    c->flags &= ~(uint32_t)CONN_GATED;
+    c->flags &= ~(uint32_t)CONN_AWAITS_COMMIT;
     conn__dirty(c);
 }
 
-/* Fails the gated replies that are held behind another shard's answer. Later, nothing would show
- * that they had been gated. */
+/* Fails the waiting replies that are held behind another shard's answer. Later, nothing would show
+ * that they had been waiting. */
 static void fail_pends(struct conn *c, void *unused)
 {
     (void)unused;
@@ -1021,23 +1022,23 @@ static void fail_pends(struct conn *c, void *unused)
         struct pend *p = conn_pend_at(c, c->pends_head + i);
         if (p->parts_left > 0) continue;
         size_t start = held.len;
-        if (p->gated)
+        if (p->awaits_commit)
             add_unknown(c, c->held.data + p->off, p->len, &held);
         else
             buf_add(&held, c->held.data + p->off, p->len);
         p->off = start;
         p->len = held.len - start;
-        p->gated = false;
+        p->awaits_commit = false;
     }
     buf_free(&c->held);
     c->held = held;
     c->held_bytes = held.len;
 }
 
-void conn__fail_gated(struct worker *w)
+void conn__fail_commit_waits(struct worker *w)
 {
-    while (w->gated != NULL)
-        conn__fail_output(w->gated);
+    while (w->awaits_commit != NULL)
+        conn__fail_output(w->awaits_commit);
     worker_each_conn(w, fail_pends, NULL);
 }
 

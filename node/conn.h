@@ -5,7 +5,7 @@
  *
  * Requests may finish out of order, because other shards run some of them. Each such request
  * gets a placeholder (struct pend), and later replies queue behind it. A reply may also be
- * gated. A gate is a commit wait: the reply stays in the output buffer until the WAL is safe up
+ * in a commit wait: it stays in the output buffer until the WAL is safe up
  * to the position that the reply depends on. */
 #ifndef MOON_NODE_CONN_H
 #define MOON_NODE_CONN_H
@@ -33,8 +33,8 @@ struct pend {
     uint32_t parts_left; /* Answers still outstanding; 0 when the reply is ready. */
     bool ran;   /* The request has run, although its answer may still be waiting for the WAL. */
     bool muted; /* CLIENT REPLY OFF or SKIP was in force, so the answer is dropped. */
-    /* When the reply was stored, this shard's WAL was not yet safe up to conn.gate_lsn. */
-    bool gated;
+    /* When the reply was stored, this shard's WAL was not yet safe up to conn.commit_lsn. */
+    bool awaits_commit;
     /* Combines the answers of several shards into one reply. NULL if one shard answers. */
     struct merge *merge;
     /* The optimistic multi-shard read that produces this reply (dispatch/gather.c). */
@@ -46,7 +46,7 @@ struct pend {
 };
 /* Output up to `end` may be sent once the WAL is safe up to `lsn`. `end` counts bytes from the
  * start of the connection. */
-struct gate_mark {
+struct commit_wait_mark {
     uint64_t end, lsn;
 };
 
@@ -68,8 +68,9 @@ enum conn_flag {
     CONN_RECV_PAUSED = 1 << 5, /* Receiving is paused by io_stream_pause(). */
     CONN_READY = 1 << 6,       /* On the worker's ready list: it has input to parse. */
     CONN_DIRTY = 1 << 7,       /* On the worker's dirty list: it has output to send. */
-    CONN_GATED = 1 << 8,       /* On the worker's gated list: output waits for the WAL. */
-    CONN_EOF = 1 << 9,         /* The client has closed its sending side. */
+    CONN_AWAITS_COMMIT =
+        1 << 8,        /* On the worker's list of commit waits: output waits for the WAL. */
+    CONN_EOF = 1 << 9, /* The client has closed its sending side. */
     CONN_UNIX = 1 << 10,
     CONN_SENDING = 1 << 11, /* The kernel is sending the `sending` buffer. */
     CONN_UNHEARD = 1 << 12, /* Input was or will be discarded, because the connection is closing. */
@@ -138,13 +139,13 @@ struct conn {
     /* When output began to wait for other shards' answers, to share one send; otherwise 0. */
     uint64_t write_batch_ns;
     uint64_t out_begin; /* Offset of out.data[0] in the connection's output stream. */
-    struct gate_mark *marks;
+    struct commit_wait_mark *marks;
     uint32_t marks_head, marks_count, marks_cap;
-    uint64_t gate_lsn; /* The highest WAL position that any reply so far depends on. */
-    /* While some output is in a commit wait (struct gate_mark), output may be sent only up to
+    uint64_t commit_lsn; /* The highest WAL position that any reply so far depends on. */
+    /* While some output is in a commit wait (struct commit_wait_mark), output may be sent only up to
      * this stream offset. */
     uint64_t open_end;
-    /* Output from this stream offset on waits for the WALs of other shards (dispatch/gate.c).
+    /* Output from this stream offset on waits for the WALs of other shards (dispatch/commit_wait.c).
      * FAR_NONE if no output does. */
     uint64_t far_from;
     struct far_mark *far_marks, *far_newest;
@@ -185,7 +186,7 @@ struct conn {
     uint32_t round;
     size_t far_last;     /* Size of the last large answer from another shard. */
     uint64_t *far_bytes; /* Bytes of large answers received, by shard. NULL until the first one. */
-    struct conn *ready_next, *dirty_next, *gated_next, *room_next;
+    struct conn *ready_next, *dirty_next, *next_awaiting_commit, *room_next;
     uint8_t room_for; /* With CONN_WAIT_ROOM: the `wanted` argument of backpressure__wait(). */
     /* Links the connections for which conn__settle() runs at the end of this loop iteration. */
     struct conn *touched_next;
@@ -193,7 +194,7 @@ struct conn {
      * skipped and parsed again later. */
     uint64_t skip_batch;
     /* Input parsed in this loop iteration, which is capped for fairness. */
-    uint32_t pass_bytes, pass_commands;
+    uint32_t iteration_bytes, iteration_commands;
     bool drained; /* Every complete request of the input is in the batch. */
     /* State for moving to another worker (dispatch/balance.c). `deal` is worker.deal as of the
      * last assignment. `leaves` is set while the connection is on worker.leaving, and the
@@ -333,14 +334,14 @@ void conn_ran(struct conn *c, uint32_t number);
  * directly to `out`. Then call conn_answered() with the offset at which the reply starts. */
 bool conn_is_next(struct conn *c, uint32_t number);
 void conn_answered(struct conn *c, size_t start);
-/* Releases the gated output of w's connections that waited for WAL positions up to lsn. */
+/* Releases the waiting output of w's connections that waited for WAL positions up to lsn. */
 void conn__durable(struct worker *w, uint64_t lsn);
-/* The reply that replaces a gated reply whose WAL records will not become durable.
- * conn__fail_gated() makes this replacement on all of w's connections. */
+/* The reply that replaces a waiting reply whose WAL records will not become durable.
+ * conn__fail_commit_waits() makes this replacement on all of w's connections. */
 #define OUTCOME_UNKNOWN                                                                            \
     "-IOERR the log failed while this was being written: its outcome is unknown\r\n"
-void conn__fail_gated(struct worker *w);
-/* Replaces c's gated replies with OUTCOME_UNKNOWN, whichever WAL they wait for. */
+void conn__fail_commit_waits(struct worker *w);
+/* Replaces c's waiting replies with OUTCOME_UNKNOWN, whichever WAL they wait for. */
 void conn__fail_output(struct conn *c);
 /* Applies timeouts and shrinks idle buffers, once a second. */
 void conn__cron(struct conn *c, int64_t now_ms);

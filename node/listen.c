@@ -65,7 +65,7 @@ struct dealt {
     uint32_t kind;
 };
 
-void listen_take_dealt(struct worker *of)
+void listen_take_assigned(struct worker *of)
 {
     for (struct inbox_link *link = inbox_take(&of->sockets); link != NULL;) {
         struct dealt *d = container_of(link, struct dealt, link);

@@ -45,7 +45,7 @@ struct node_load {
     /* Progress of the main thread's check of the WAL files. */
     _Atomic uint64_t file_bytes, checked_bytes;
     _Atomic uint64_t replay_bytes; /* Bytes of WAL that each worker has to read. */
-    _Atomic uint64_t units;        /* Number of WAL records found. */
+    _Atomic uint64_t records;      /* Number of WAL records found. */
     const char *source;            /* Names what is being read now. Main thread only. */
     /* A full sync is being loaded. It is staged in the databases from STAGING_FIRST_DB on
      * (replication/psync/staging.h). */

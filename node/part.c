@@ -48,7 +48,7 @@ void part_join(const struct worker_part *part)
 static void list_steps(void)
 {
     struct {
-        uint32_t pass_begin, go_on, pass_end, pending, conn_closed;
+        uint32_t iteration_begin, go_on, iteration_end, pending, conn_closed;
     } n = {0};
     part_steps = (struct part_steps){.pending = {NULL}};
     for (uint32_t i = 0; i < parts_count; i++) {
@@ -57,9 +57,9 @@ static void list_steps(void)
         TAKE(admit_call)
         if (p->cluster_only && !config.cluster_enabled) continue;
         if (p->only_if != NULL && !*p->only_if) continue;
-        LIST(pass_begin);
+        LIST(iteration_begin);
         LIST(go_on);
-        LIST(pass_end);
+        LIST(iteration_end);
         LIST(pending);
         LIST(conn_closed);
     }

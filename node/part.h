@@ -112,11 +112,11 @@ struct worker_part {
      * time. */
     part_step *enter_cluster;
 
-    /* The hooks of one loop iteration. pass_begin runs before any message is read. go_on runs
+    /* The hooks of one loop iteration. iteration_begin runs before any message is read. go_on runs
      * after answers are read and before new requests, to resume work that waited for answers or
-     * mailbox space. pass_end runs after all requests, before the WAL is written and messages
+     * mailbox space. iteration_end runs after all requests, before the WAL is written and messages
      * and replies are sent. */
-    part_step *pass_begin, *go_on, *pass_end;
+    part_step *iteration_begin, *go_on, *iteration_end;
     /* True if the module has work for another iteration. If no module has, the thread may sleep,
      * so code that hands it work must wake it. */
     part_asks *pending;
@@ -198,7 +198,8 @@ extern const struct worker_part *all_parts[PART_STEPS_MAX]; /* NULL-terminated. 
 /* The frequent hooks, collected from all modules. The per-iteration lists and conn_closed are
  * NULL-terminated. */
 extern struct part_steps {
-    part_step *pass_begin[PART_STEPS_MAX], *go_on[PART_STEPS_MAX], *pass_end[PART_STEPS_MAX];
+    part_step *iteration_begin[PART_STEPS_MAX], *go_on[PART_STEPS_MAX],
+        *iteration_end[PART_STEPS_MAX];
     part_asks *pending[PART_STEPS_MAX];
     part_conn *conn_closed[PART_STEPS_MAX];
     admit_step *admit[ADMIT_STAGES];

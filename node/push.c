@@ -168,6 +168,6 @@ static bool pending(const struct worker *w)
 
 const struct worker_part push_part = {.state_bytes = sizeof(struct push_work),
                                       .open = open_part,
-                                      .pass_begin = take_in,
+                                      .iteration_begin = take_in,
                                       .go_on = deliver,
                                       .pending = pending};

@@ -426,7 +426,7 @@ static bool conn_may_move(struct conn *c)
 
 const struct worker_part secure_part = {.state_bytes = sizeof(struct secures),
                                         .open = open_part,
-                                        .pass_begin = take_steps,
+                                        .iteration_begin = take_steps,
                                         .pending = has_steps,
                                         .cron = close_late,
                                         .conn_closed = on_closed,

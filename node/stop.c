@@ -17,8 +17,8 @@
 
 #include "node/config/config.h"
 #include "node/dispatch/block.h"
+#include "node/dispatch/commit_wait.h"
 #include "node/dispatch/dispatch.h"
-#include "node/dispatch/gate.h"
 #include "node/worker_priv.h"
 #include "shard/base/log.h"
 #include "shard/resp/value.h"
@@ -188,7 +188,7 @@ static void finish_answers(struct worker *w)
     bool done = false;
     while (!all_have(&node.stop_quiet)) {
         /* A failing WAL may take long to recover, so do not wait for it. */
-        if (log_refuses(w)) worker__fail_gated(w);
+        if (log_refuses(w)) worker__fail_commit_waits(w);
         /* Connections are no longer parsed, so these counts stay at 0 once they reach it. */
         if (w->returned > 0 && has_run_out(w, &patience)) drop_returned(w);
         bool alone = w->outstanding == 0 && !parts_owe(w);
@@ -218,21 +218,21 @@ static void finish_parts(struct worker *w)
 {
     (void)shard_look_at_cut(&w->shard);
     worker__log_moved(w);
-    if (w->shard.tail.unfinished) worker__fail_gated(w);
-    gate_look(w);
-    gate_fail_all(w);
+    if (w->shard.tail.unfinished) worker__fail_commit_waits(w);
+    commit_wait_look(w);
+    commit_wait_fail_all(w);
 }
 
 static void close_log(struct worker *w)
 {
     if (w->shard.journal != NULL) {
-        shard_pass_end(&w->shard);
+        shard_end_iteration(&w->shard);
         journal_close(w->shard.journal, true);
         w->shard.journal = NULL;
-        shard_set_gated(&w->shard, false);
+        shard_set_awaits_commit(&w->shard, false);
         /* Without an unfinished transaction, a reply can still be in a commit wait only after a
          * disk error. */
-        if (!w->shard.tail.unfinished) worker__fail_gated(w);
+        if (!w->shard.tail.unfinished) worker__fail_commit_waits(w);
     }
     parts_close_files(w);
     bool last =

@@ -121,8 +121,8 @@ static void run_batches(struct worker *w, struct touched *touched)
         if (block_noted(w)) block_take(w);
         if (w->batch_count > 0) dispatch_run(w);
         arena_rewind(&w->args, mark);
-    } while (w->batch_count == BATCH_MAX &&
-             clock_mono_ns(w->shard.reactor.clock) - start_ns < (uint64_t)PASS_BUDGET_US * 1000);
+    } while (w->batch_count == BATCH_MAX && clock_mono_ns(w->shard.reactor.clock) - start_ns <
+                                                (uint64_t)ITERATION_BUDGET_US * 1000);
 }
 
 static void flush_dirty(struct worker *w)
@@ -145,7 +145,7 @@ static void wake_shards(uint64_t shards)
 
 static void release(struct worker *w)
 {
-    if (w->gated == NULL && w->held_head == NULL) return;
+    if (w->awaits_commit == NULL && w->held_head == NULL) return;
     uint64_t lsn = shard_released(&w->shard);
     dispatch_durable(w, lsn);
     conn__durable(w, lsn);
@@ -161,7 +161,8 @@ void worker__log_moved(struct worker *w)
     struct shard *s = &w->shard;
     /* Shards whose tokens we hold need no wakeup. Their cut is checked when they are returned. */
     wake_shards(shard_log_moved(s) & ~worker_holds(self));
-    if (unlikely(s->gated) && !journal_makes_wait(s->journal)) shard_set_gated(s, false);
+    if (unlikely(s->awaits_commit) && !journal_makes_wait(s->journal))
+        shard_set_awaits_commit(s, false);
     release(w);
 }
 
@@ -170,7 +171,7 @@ void worker__set_policy(struct worker *w, enum journal_fsync fsync)
     struct shard *s = &w->shard;
     bool always = fsync == JOURNAL_ALWAYS;
     journal_set_fsync(s->journal, fsync);
-    shard_set_gated(s, (always || s->gated) && journal_makes_wait(s->journal));
+    shard_set_awaits_commit(s, (always || s->awaits_commit) && journal_makes_wait(s->journal));
     worker__log_moved(w);
 }
 
@@ -181,13 +182,13 @@ void worker_policy_changed(struct worker *w)
 
 /* At the start of an iteration, checks whether the cut has advanced or some WAL has failed. On a
  * failure, the replies that wait for the cut fail once, and no new reply waits for it until the
- * WAL recovers (shard_gate()). */
+ * WAL recovers (shard_commit_lsn()). */
 static void look_at_cut(struct worker *w)
 {
     struct shard *s = &w->shard;
     bool lifts = s->lifted && !w->was_lifted;
     w->was_lifted = s->lifted;
-    if (unlikely(lifts) && s->tail.unfinished) worker__fail_gated(w);
+    if (unlikely(lifts) && s->tail.unfinished) worker__fail_commit_waits(w);
     worker_look_at_cut(w);
 }
 
@@ -217,13 +218,13 @@ void worker_see_to_due(struct worker *w)
     if (w->borrowed != 0) borrow_give_back_in_time(w);
 }
 
-static void begin_pass(struct worker *w)
+static void begin_iteration(struct worker *w)
 {
     if (hold_is_wanted(w)) {
         hold_yield(w);
         reactor_read_clocks(&w->shard.reactor);
     }
-    shard_pass_begin(&w->shard);
+    shard_begin_iteration(&w->shard);
     clocks_are_read(w);
 }
 
@@ -231,30 +232,30 @@ static void pass(void *ctx)
 {
     struct worker *w = ctx;
     struct touched touched = {.tail = &touched.head}, unreached = {.tail = &unreached.head};
-    begin_pass(w);
+    begin_iteration(w);
     look_at_cut(w);
     if (shard_has_ready(&w->shard))
         /* Another thread made keys ready here, or the WAL was full earlier. */
         shard_serve_waiters(&w->shard);
-    parts_run(part_steps.pass_begin, w);
+    parts_run(part_steps.iteration_begin, w);
     dispatch_take_answers(w);
     dispatch_retry_room(w);
     parts_run(part_steps.go_on, w);
-    if (unlikely(inbox_pending(&w->sockets))) listen_take_dealt(w);
+    if (unlikely(inbox_pending(&w->sockets))) listen_take_assigned(w);
     run_batches(w, &touched);
     block_end_batches(w);
-    parts_run(part_steps.pass_end, w);
+    parts_run(part_steps.iteration_end, w);
     /* Connections still on the ready list ran out of time. Their leftover input must be saved
      * too. */
     for (struct conn *c = w->ready_head; c != NULL; c = c->ready_next)
         /* A connection that was cut short has had its turn, and goes to the back. */
-        touch(c->pass_commands > 0 ? &touched : &unreached, c);
+        touch(c->iteration_commands > 0 ? &touched : &unreached, c);
     w->ready_head = NULL;
     w->ready_tail = &w->ready_head;
     settle(w, unreached.head);
     settle(w, touched.head);
-    shard_pass_end(&w->shard);
-    if (unlikely(w->far_gated != NULL)) gate_look_at_output(w);
+    shard_end_iteration(&w->shard);
+    if (unlikely(w->far_commit_waits != NULL)) commit_wait_look_at_output(w);
     dispatch_publish(w);
     flush_dirty(w);
 }
@@ -284,9 +285,9 @@ static void on_written(void *ctx)
 {
     struct worker *w = ctx;
     struct shard *s = &w->shard;
-    if (unlikely(!s->gated && w->stage == WORKER_RUNS && journal_makes_wait(s->journal)))
+    if (unlikely(!s->awaits_commit && w->stage == WORKER_RUNS && journal_makes_wait(s->journal)))
         /* The WAL may have no space for the next iteration, so replies start to wait for it. */
-        shard_set_gated(s, true);
+        shard_set_awaits_commit(s, true);
     worker__log_moved(w);
 }
 
@@ -295,21 +296,21 @@ static void on_written(void *ctx)
 static void on_overflow(void *ctx)
 {
     struct worker *w = ctx;
-    if (journal_makes_wait(w->shard.journal)) shard_set_gated(&w->shard, true);
+    if (journal_makes_wait(w->shard.journal)) shard_set_awaits_commit(&w->shard, true);
 }
 
-void worker__fail_gated(struct worker *w)
+void worker__fail_commit_waits(struct worker *w)
 {
-    dispatch_fail_gated(w);
-    conn__fail_gated(w);
+    dispatch_fail_commit_waits(w);
+    conn__fail_commit_waits(w);
     /* The errors are sent in the next iteration, so make sure that one comes soon. */
     io_wake(w->shard.io);
 }
 
-void worker__give_up_gates(struct worker *w)
+void worker__give_up_commit_waits(struct worker *w)
 {
-    shard_set_gated(&w->shard, false);
-    worker__fail_gated(w);
+    shard_set_awaits_commit(&w->shard, false);
+    worker__fail_commit_waits(w);
 }
 
 /* Tells all workers that w's WAL has failed or recovered. Transactions with records in a failed
@@ -328,7 +329,7 @@ static void on_refuse(void *ctx, bool on, enum rc rc)
 {
     struct worker *w = ctx;
     bool first = on && !w->refuses;
-    if (on && rc == RC_IO) worker__give_up_gates(w);
+    if (on && rc == RC_IO) worker__give_up_commit_waits(w);
     w->refuses = on;
     if (!on) {
         /* Restore the commit waits before admitting writes again. The failure path below uses
@@ -425,12 +426,12 @@ void worker_link(struct worker *a, struct worker *b)
 
 /* Enables CPU sampling for tests/bench/growth.py. It is not meant for operators, so it has no
  * setting. */
-static void measure_passes(struct reactor *r)
+static void measure_iterations(struct reactor *r)
 {
     const char *text = getenv("MOON_PASS_CPU_EVERY");
     uint64_t every = 0;
     if (text != NULL && num_parse_u64(bytes_of(text), &every) && every <= UINT32_MAX)
-        r->pass_cpu_every = (uint32_t)every;
+        r->iteration_cpu_every = (uint32_t)every;
 }
 
 static bool start(struct worker *w)
@@ -460,7 +461,7 @@ static bool start(struct worker *w)
         .ctx = w, .pass = pass, .pending = pending, .expecting = expecting};
     shard_init(&w->shard, &opts, io, &clock_real, handler);
     w->shard.reactor.lendable = node.shards > 1;
-    measure_passes(&w->shard.reactor);
+    measure_iterations(&w->shard.reactor);
     w->shard.reactor.spin_us = config.io_busy_poll_us > 50 ? config.io_busy_poll_us : 50;
     return parts_open(w);
 }
@@ -526,7 +527,7 @@ void *worker_main(void *arg)
     p->load_shard(w);
     reactor_run(&w->shard.reactor);
     worker__stop(w);
-    listen_take_dealt(w);
+    listen_take_assigned(w);
     parts_close(w);
     script_close(&w->shard);
     return NULL;

@@ -102,7 +102,7 @@ struct multishard_work {
     size_t bytes; /* Memory of the transactions and optimistic reads coordinated here. */
     /* The barrier transaction that has all keys locked for this worker, or NULL. */
     struct multishard *alone;
-    uint32_t alone_passes;
+    uint32_t alone_iterations;
     /* Mask of the workers that must be woken because this worker has added to their `posts`. */
     uint64_t posted;
     struct buf joined;     /* Scratch buffer for merging the shards' answers into one reply. */
@@ -176,9 +176,9 @@ struct worker {
     uint32_t *conns_free, conns_free_count; /* Stack of free indexes in `conns`. */
     struct conn *ready_head, **ready_tail;
     struct conn *dirty;
-    struct conn *gated;
-    /* Connections whose output waits for the WALs of other shards (dispatch/gate.c). */
-    struct conn *far_gated;
+    struct conn *awaits_commit;
+    /* Connections whose output waits for the WALs of other shards (dispatch/commit_wait.c). */
+    struct conn *far_commit_waits;
     struct conn *leaving; /* Connections that may move to another worker (dispatch/balance.c). */
     uint64_t moved; /* Connections moved away so far. Other threads read it with stat_get(). */
     /* The rebalancing round. A connection with a different conn.deal is reassigned. */
@@ -322,12 +322,12 @@ void worker_ask(struct call *c, uint32_t to, ask_begin *begin, everywhere_join *
 void worker_answer(struct worker *w, struct everywhere *ask);
 /* Like worker_ask(), on all workers. `join` receives what each worker wrote to
  * worker_answer_out() before it answered. An answer that may show data that is not yet durable
- * uses worker_answer_gated(), which waits for position lsn of the worker's WAL (0 for none). */
+ * uses worker_answer_on_commit(), which waits for position lsn of the worker's WAL (0 for none). */
 void worker_ask_all(struct call *c, ask_begin *begin, everywhere_join *join, void *arg);
 struct buf *worker_answer_out(struct worker *w, struct everywhere *ask);
 /* Adds this worker's time to the duration of the command that asked. Call it before answering. */
 void worker_answer_took(struct everywhere *ask, uint64_t ticks);
-void worker_answer_gated(struct worker *w, struct everywhere *ask, uint64_t lsn);
+void worker_answer_on_commit(struct worker *w, struct everywhere *ask, uint64_t lsn);
 
 /* Calls fn for each open connection of w, on w's thread. fn may close the connection but not
  * free it. */
@@ -339,7 +339,7 @@ void worker_policy_changed(struct worker *w);
  * the reason and returns false, and some listeners may be open. */
 bool listen_again(struct worker *w);
 /* Makes the calling worker adopt the sockets that were accepted for worker `of`. */
-void listen_take_dealt(struct worker *of);
+void listen_take_assigned(struct worker *of);
 /* Accepts pending connections onto the calling worker in the middle of a long operation. The
  * caller must hold worker 0's token. */
 void listen_take_now(void);

@@ -251,7 +251,7 @@ uint64_t rl__back_track(const struct rl *rl, uint64_t rejected, uint64_t last)
 
 /* ---- after each call into libraft */
 
-static void mend_progress(struct rl *rl)
+static void repair_progress(struct rl *rl)
 {
     struct raft *r = &rl->raft;
     for (uint32_t c = 0; c < rl->cut_count && r->state == RAFT_LEADER; c++) {
@@ -285,7 +285,7 @@ void rl__after_call(struct rl *rl)
 {
     struct raft *r = &rl->raft;
     rl->cap = 0;
-    mend_progress(rl);
+    repair_progress(rl);
     lone_term(rl);
     /* It would give the one that was to lead a second vote in a later term. */
     if (guard_on(GUARD_TRANSFER_VOTE) && r->transfer != NULL && r->state != RAFT_LEADER)

@@ -56,7 +56,7 @@ struct engine_write {
 struct request;
 
 /* An effect on what an engine holds itself. Kinds are numbered by the engine and never reused. */
-struct engine_unit {
+struct engine_record {
     uint32_t kind;
     uint16_t slot; /* ENGINE_SLOT_ALL: about all slots of the shard that logged it */
     uint8_t db;
@@ -67,7 +67,7 @@ struct engine_unit {
                          * engine_owns_slot() */
 };
 #define ENGINE_SLOT_ALL UINT16_MAX
-typedef void engine_put(void *to, const struct engine_unit *u);
+typedef void engine_put(void *to, const struct engine_record *u);
 
 /* One question to all shards, being answered by one of them. */
 struct engine_answer {
@@ -89,14 +89,14 @@ typedef void engine_join(struct call *c, void *arg, const struct bytes *parts, u
 
 struct engine {
     const char *name; /* as in INFO: its section, and the start of its fields' names */
-    uint8_t id;       /* in every unit: 1 … ENGINE_ID_MAX, never reused. 0 is the keyspace */
+    uint8_t id; /* in every WAL record: 1 … ENGINE_ID_MAX, never reused. 0 is the keyspace */
     const struct cmd_table *cmds;    /* NULL: none */
     const struct engine_type *types; /* of keys: types/engine_value.h */
     uint8_t types_count;
 
     /* Called once on the main thread, before any shard exists. */
     void (*init)(void);
-    /* On the shard's thread. The state lives from before the first replayed unit to after the last command. Both
+    /* On the shard's thread. The state lives from before the first replayed WAL record to after the last command. Both
      * NULL: it has no state. */
     struct engine_state *(*open)(
         struct engine_host *host); /* small and fixed: cannot fail, as mem_alloc() */
@@ -130,12 +130,12 @@ struct engine {
 
     /* What engine_log() wrote, in replay. rc: it cannot be read; the node does not start then. An engine whose live
      * changes take the same way cannot differ after a restart. */
-    enum rc (*apply)(struct engine_state *e, const struct engine_unit *u);
+    enum rc (*apply)(struct engine_state *e, const struct engine_record *u);
     /* A checkpoint begins, after which the log before it goes: says again what `apply` has to know and no key tells. Little:
      * all shards wait. */
     void (*restate)(const struct engine_state *e, engine_put *put, void *to);
     /* For state that is too large for `restate`. `freeze` marks the moment of a checkpoint, dump or full sync, or (off) gives it
-     * up. `save` says a few units of that moment, each about one slot; true: call again. */
+     * up. `save` says a few WAL records of that moment, each about one slot; true: call again. */
     void (*freeze)(struct engine_state *e, bool on);
     bool (*save)(struct engine_state *e, engine_put *put, void *to);
     /* The node is about to become a copy of another: forgets all that `restate` would say, and logs that it did. */
@@ -184,12 +184,12 @@ void engine_with_value(const struct engine_host *host, struct record *r,
                        void (*each)(void *ctx, struct record *r), void *ctx);
 /* For `needs_value`. */
 bool engine_needs_no_value(const struct engine_state *e, const struct db_key *key);
-/* Is the slot one that a unit about ENGINE_SLOT_ALL means here? */
-bool engine_owns_slot(const struct engine_host *host, const struct engine_unit *u, uint16_t slot);
-/* Writes a unit of its own to the log, for `apply`. In a command of CMD_WRITE there is room for as much as its
+/* Is the slot one that a WAL record about ENGINE_SLOT_ALL means here? */
+bool engine_owns_slot(const struct engine_host *host, const struct engine_record *u, uint16_t slot);
+/* Writes a WAL record of its own to the log, for `apply`. In a command of CMD_WRITE there is room for as much as its
  * arguments take (exec_reserve(): for more); elsewhere engine_reserve() comes first. The reply waits for it as for any
- * other unit. */
-void engine_log(struct engine_host *host, const struct engine_unit *u);
+ * other WAL record. */
+void engine_log(struct engine_host *host, const struct engine_record *u);
 /* False: the log takes nothing now; try again later. */
 MUST_CHECK bool engine_reserve(struct engine_host *host, size_t bytes);
 /* Of the shard that x works on: that of the key opened or read last. */

@@ -70,7 +70,7 @@ static void keep_field(struct buf *fields, struct bytes field)
     buf_add_bytes(fields, field);
 }
 
-static void take_history(struct load *l, const struct unit *u, struct bytes field)
+static void take_history(struct load *l, const struct wal_record *u, struct bytes field)
 {
     int64_t ms;
     if (u->kind == HISTORY_SLOT && u->argc == 1 && num_parse_i64(u->args[0], &ms)) {
@@ -83,11 +83,12 @@ static void take_history(struct load *l, const struct unit *u, struct bytes fiel
 }
 
 /* Every part has the same definitions, so they are taken from the first one. The horizons of rules may differ. */
-static void take_unit(struct load *l, struct bytes field, const struct slot_set *slots, bool first)
+static void take_record(struct load *l, struct bytes field, const struct slot_set *slots,
+                        bool first)
 {
-    struct unit u;
+    struct wal_record u;
     char scratch[40];
-    if (!unit_of_field(field, &l->args, &u)) {
+    if (!record_of_field(field, &l->args, &u)) {
         (void)peer_fail(&l->sink->entry, CLI_UNHEALTHY, NULL,
                         "a definition in the backup is malformed");
         return;
@@ -121,8 +122,8 @@ void load_part(struct load *l, struct peer *scratch, const struct slot_set *slot
         false; /* The bytes come through a Unix socket, and the WAL they were made from was checked. */
     while (what != RDB_BAD && sink_is_ok(l->sink) && (what = snapshot_next(&s)) != RDB_END) {
         if (what == RDB_KEY) take_key(l, &s, slots, begun_ms);
-        if (what == RDB_ABOUT && bytes_is(s.file.key, UNIT_FIELD))
-            take_unit(l, s.file.value, slots, first);
+        if (what == RDB_ABOUT && bytes_is(s.file.key, RECORD_FIELD))
+            take_record(l, s.file.value, slots, first);
         if (what != RDB_FUNCTIONS || !first || l->prefix.len > 0) continue;
         if (l->merges)
             (void)definition_call(
@@ -138,22 +139,22 @@ void load_part(struct load *l, struct peer *scratch, const struct slot_set *slot
 
 /* ---- behind the keys */
 
-static bool next_unit(struct load *l, size_t *at, struct unit *out)
+static bool next_record(struct load *l, size_t *at, struct wal_record *out)
 {
     size_t len;
     if (*at == l->fields.len) return false;
     memcpy(&len, l->fields.data + *at, sizeof len);
     *at += sizeof len + len;
-    return unit_of_field(bytes_view(l->fields.data + *at - len, len), &l->args, out);
+    return record_of_field(bytes_view(l->fields.data + *at - len, len), &l->args, out);
 }
 
 /* A rule reaches back as far as it did in all parts. */
-static int64_t horizon_of(const struct load *l, const struct unit *rule)
+static int64_t horizon_of(const struct load *l, const struct wal_record *rule)
 {
     struct load other = {.fields = l->fields, .args.tag = MEM_CONN};
     int64_t latest_ms = l->horizon_ms, ms;
-    struct unit u;
-    for (size_t at = 0; next_unit(&other, &at, &u);)
+    struct wal_record u;
+    for (size_t at = 0; next_record(&other, &at, &u);)
         if (u.engine == ENGINE_HISTORY && u.db == rule->db && u.argc == rule->argc &&
             bytes_equal(u.args[0], rule->args[0]) &&
             (u.argc == 3 || bytes_equal(u.args[3], rule->args[3])) &&
@@ -163,7 +164,7 @@ static int64_t horizon_of(const struct load *l, const struct unit *rule)
     return latest_ms;
 }
 
-static void set_horizon(struct load *l, const struct unit *u)
+static void set_horizon(struct load *l, const struct wal_record *u)
 {
     const struct bytes words[] = {BYTES_LIT("BACKUP.HORIZON"), u->args[0], NUMBER(horizon_of(l, u)),
                                   u->args[u->argc - 1]};
@@ -175,13 +176,13 @@ static void set_horizon(struct load *l, const struct unit *u)
 static void send_history(struct load *l)
 {
     struct buf field = {.tag = MEM_CONN};
-    struct unit u;
+    struct wal_record u;
     bool written = fflush(l->spool) == 0 && !ferror(l->spool);
     rewind(l->spool);
     for (size_t len; written && sink_is_ok(l->sink) && fread(&len, sizeof len, 1, l->spool) == 1;
          l->entries++) {
         written = fread(buf_room(&field, len), 1, len, l->spool) == len &&
-                  unit_of_field(bytes_view(field.data, len), &l->args, &u);
+                  record_of_field(bytes_view(field.data, len), &l->args, &u);
         if (written) sink_apply(l->sink, &u);
         if (l->entries % 1024 == 0)
             cli_progress("%llu entries of history restored", (unsigned long long)l->entries);
@@ -192,7 +193,7 @@ static void send_history(struct load *l)
     buf_free(&field);
 }
 
-static void await_index(struct load *l, const struct unit *u)
+static void await_index(struct load *l, const struct wal_record *u)
 {
     while (sink_is_ok(l->sink) && !cli_interrupted) {
         const struct resp_value *busy =
@@ -204,8 +205,8 @@ static void await_index(struct load *l, const struct unit *u)
     }
 }
 
-/* Returns whether a merge has dealt with the unit, which would otherwise change a definition that the target has. */
-static bool merge_definition(struct load *l, const struct unit *u)
+/* Returns whether a merge has dealt with the WAL record, which would otherwise change a definition that the target has. */
+static bool merge_definition(struct load *l, const struct wal_record *u)
 {
     if (u->engine == ENGINE_SEARCH && u->kind == SEARCH_ALIAS && u->argc == 3) {
         (void)definition_call(
@@ -218,20 +219,20 @@ static bool merge_definition(struct load *l, const struct unit *u)
 
 void load_finish(struct load *l)
 {
-    struct unit u;
+    struct wal_record u;
     bool has_rules = false;
-    for (size_t at = 0; next_unit(l, &at, &u);) {
+    for (size_t at = 0; next_record(l, &at, &u);) {
         if (l->merges && merge_definition(l, &u)) continue;
         if (!definition_apply(l->sink, &u, true) && u.engine == ENGINE_SEARCH &&
             u.kind == SEARCH_INDEX)
             fprintf(stderr, "the target keeps its own index %.*s\n", BYTES_ARG(u.args[1]));
     }
-    for (size_t at = 0; !l->kept_history && !l->merges && next_unit(l, &at, &u);) {
+    for (size_t at = 0; !l->kept_history && !l->merges && next_record(l, &at, &u);) {
         has_rules |= u.engine == ENGINE_HISTORY;
         if (u.engine == ENGINE_HISTORY) set_horizon(l, &u);
     }
     if (sink_drain(l->sink) && has_rules) send_history(l);
-    for (size_t at = 0; sink_drain(l->sink) && next_unit(l, &at, &u);)
+    for (size_t at = 0; sink_drain(l->sink) && next_record(l, &at, &u);)
         if (u.engine == ENGINE_SEARCH && u.kind == SEARCH_INDEX) await_index(l, &u);
     cli_progress_end();
 }

@@ -4,7 +4,7 @@
 
 #define WORKSPACE_ARGS_MIN 9u /* name ID id KEYS n BYTES n OPS n */
 
-struct bytes definition_name(const struct unit *u, char scratch[static 40])
+struct bytes definition_name(const struct wal_record *u, char scratch[static 40])
 {
     struct scope scope;
     if (u->engine == ENGINE_SEARCH && u->kind <= SEARCH_SYNONYMS && u->argc >= 2 &&
@@ -51,7 +51,7 @@ struct bytes definition_try(struct sink *s, uint32_t db, const struct bytes *arg
 }
 
 /* An index that was told to skip the keys before it has to find the restored ones. */
-static bool call(struct sink *s, const struct unit *u, const char *command,
+static bool call(struct sink *s, const struct wal_record *u, const char *command,
                  const struct bytes *args, uint32_t argc)
 {
     struct buf words = {.tag = MEM_CONN};
@@ -71,7 +71,7 @@ static bool call(struct sink *s, const struct unit *u, const char *command,
     return is_new;
 }
 
-static bool apply_workspace(struct sink *s, const struct unit *u, bool with_quotas)
+static bool apply_workspace(struct sink *s, const struct wal_record *u, bool with_quotas)
 {
     struct bytes args[WORKSPACE_ARGS_MIN + 2];
     uint32_t argc = u->argc < COUNT_OF(args) ? u->argc : COUNT_OF(args);
@@ -82,7 +82,7 @@ static bool apply_workspace(struct sink *s, const struct unit *u, bool with_quot
     return call(s, u, "WS CREATE", args, argc);
 }
 
-bool definition_apply(struct sink *s, const struct unit *u, bool with_quotas)
+bool definition_apply(struct sink *s, const struct wal_record *u, bool with_quotas)
 {
     static const char *const commands[] = {
         "",           "FT.CREATE",  "FT.DROPINDEX", "FT.ALIASUPDATE", "FT.ALIASDEL",
@@ -94,7 +94,7 @@ bool definition_apply(struct sink *s, const struct unit *u, bool with_quotas)
                                2); /* A fourth word names the index that makes the rule. */
 }
 
-void definition_extend(struct sink *s, const struct unit *u, uint32_t known)
+void definition_extend(struct sink *s, const struct wal_record *u, uint32_t known)
 {
     struct buf words = {.tag = MEM_CONN};
     const struct bytes head[] = {BYTES_LIT("FT.ALTER"), u->args[1], BYTES_LIT("SCHEMA"),

@@ -19,13 +19,13 @@ enum {
 enum { WORKSPACE_DEFINE = 1, WORKSPACE_DROP };
 enum { HISTORY_RULE = 1, HISTORY_ENTRY, HISTORY_FORGET, HISTORY_SLOT };
 
-/* The index, dictionary, prefix or workspace's prefix that the unit defines or drops. NULL data: it does neither.
+/* The index, dictionary, prefix or workspace's prefix that the WAL record defines or drops. NULL data: it does neither.
  * `scratch` may hold the bytes. */
-struct bytes definition_name(const struct unit *u, char scratch[static 40]);
+struct bytes definition_name(const struct wal_record *u, char scratch[static 40]);
 /* Returns false if an index of that name was there already. `with_quotas`: of a workspace. */
-bool definition_apply(struct sink *s, const struct unit *u, bool with_quotas);
+bool definition_apply(struct sink *s, const struct wal_record *u, bool with_quotas);
 /* FT.ALTER for the words of the index beyond the first `known`. */
-void definition_extend(struct sink *s, const struct unit *u, uint32_t known);
+void definition_extend(struct sink *s, const struct wal_record *u, uint32_t known);
 void library_load(struct sink *s, struct bytes code);
 /* For a command that may have been run already on behalf of another group. Returns false if it was. */
 bool definition_call(struct sink *s, uint32_t db, const struct bytes *argv, uint32_t argc);

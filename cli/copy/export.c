@@ -140,16 +140,17 @@ static void add_later_keys(struct export *e, bool wanted)
 }
 
 /* All groups have the same definitions: the first speaks for them. */
-static void add_unit(struct export *e, struct bytes field, const struct slot_set *slots, bool first)
+static void add_record(struct export *e, struct bytes field, const struct slot_set *slots,
+                       bool first)
 {
-    struct unit u;
-    if (!unit_of_field(field, &e->args, &u) ||
+    struct wal_record u;
+    if (!record_of_field(field, &e->args, &u) ||
         !(u.slot == UINT16_MAX ? first : slot_set_has(slots, u.slot)))
         return;
     e->definitions += definition_name(&u, (char[40]){0}).data != NULL &&
                       !(e->keeps && kept_definitions_add(&e->kept, &u));
     e->entries += u.engine == ENGINE_HISTORY && u.kind == HISTORY_ENTRY;
-    if (e->reader == FOR_MOON) rdb_save_about(&e->out, UNIT_FIELD, field);
+    if (e->reader == FOR_MOON) rdb_save_about(&e->out, RECORD_FIELD, field);
 }
 
 static void add_snapshot(struct export *e, struct peer *p, const struct slot_set *slots, bool first)
@@ -159,8 +160,8 @@ static void add_snapshot(struct export *e, struct peer *p, const struct slot_set
     while (what != RDB_BAD && !ferror(e->file) && (what = snapshot_next(&s)) != RDB_END) {
         if (what == RDB_KEY && slot_set_has(slots, slot_of_key(s.file.key)))
             add_key_now_or_later(e, &s);
-        if (what == RDB_ABOUT && bytes_is(s.file.key, UNIT_FIELD))
-            add_unit(e, s.file.value, slots, first);
+        if (what == RDB_ABOUT && bytes_is(s.file.key, RECORD_FIELD))
+            add_record(e, s.file.value, slots, first);
         if (what == RDB_FUNCTIONS && first) {
             buf_add_byte(&e->out, RDB_OP_FUNCTION);
             rdb_add_text(&e->out, s.file.value);

@@ -76,16 +76,16 @@ static void keep_alive(void *snapshot)
 static void take(struct session *s, enum rdb_what what, struct buf *args)
 {
     const struct rdb_file *file = &s->snapshot.file;
-    struct unit u;
+    struct wal_record u;
     if (what == RDB_FUNCTIONS) library_load(s->replay.sink, file->value);
     if (what == RDB_COMMANDS) indexes_load(s->replay.sink, file->value, s->f->overwrites);
-    if (what == RDB_ABOUT && bytes_is(file->key, UNIT_FIELD) &&
-        unit_of_field(file->value, args, &u)) {
+    if (what == RDB_ABOUT && bytes_is(file->key, RECORD_FIELD) &&
+        record_of_field(file->value, args, &u)) {
         /* The source may have made the index anew since the last copy, with other fields. */
         if (s->f->overwrites && u.engine == ENGINE_SEARCH && u.kind == SEARCH_INDEX && u.argc >= 2)
             (void)definition_call(s->replay.sink, u.db,
                                   (const struct bytes[]){BYTES_LIT("FT.DROPINDEX"), u.args[1]}, 2);
-        replay_unit(&s->replay, &u);
+        replay_record(&s->replay, &u);
     }
     if (what != RDB_KEY ||
         (s->f->from_cluster && !slot_set_has(&s->f->slots, slot_of_key(file->key))))

@@ -9,11 +9,11 @@
 
 struct kept_definitions {
     struct arena arena;
-    struct buf units; /* struct unit */
+    struct buf records; /* struct wal_record */
 };
 void kept_definitions_init(struct kept_definitions *k);
-/* Keeps a unit of the search engine. False: Redis has no place for it. */
-bool kept_definitions_add(struct kept_definitions *k, const struct unit *u);
+/* Keeps a WAL record of the search engine. False: Redis has no place for it. */
+bool kept_definitions_add(struct kept_definitions *k, const struct wal_record *u);
 /* Appends all that was kept, which must come before the keys, and frees it. An index that Redis cannot have is named on stderr.
  * Returns the number of indexes and dictionaries that were written. */
 uint64_t kept_definitions_write(struct kept_definitions *k, struct buf *out);

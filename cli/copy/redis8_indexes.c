@@ -16,11 +16,11 @@ enum { BEFORE_KEYS = 1, AFTER_KEYS };
 
 void kept_definitions_init(struct kept_definitions *k)
 {
-    k->units = (struct buf){.tag = MEM_CONN};
+    k->records = (struct buf){.tag = MEM_CONN};
     arena_init(&k->arena);
 }
 
-bool kept_definitions_add(struct kept_definitions *k, const struct unit *u)
+bool kept_definitions_add(struct kept_definitions *k, const struct wal_record *u)
 {
     if (u->engine != ENGINE_SEARCH || u->argc < 3 || scope_of(u->args[1]).len > 0 ||
         (u->db != 0 && u->kind != SEARCH_WORDS))
@@ -30,9 +30,9 @@ bool kept_definitions_add(struct kept_definitions *k, const struct unit *u)
         args[i] = bytes_view(arena_alloc(&k->arena, u->args[i].len + 1), u->args[i].len);
         memcpy((void *)(uintptr_t)args[i].data, u->args[i].data, args[i].len);
     }
-    struct unit copy = *u;
+    struct wal_record copy = *u;
     copy.args = args;
-    buf_add(&k->units, &copy, sizeof copy);
+    buf_add(&k->records, &copy, sizeof copy);
     return true;
 }
 
@@ -42,11 +42,12 @@ static int by_word(const void *a, const void *b)
                          ((const struct rdb_synonym *)b)->word);
 }
 
-static bool add_index(const struct kept_definitions *k, const struct unit *index, struct buf *out)
+static bool add_index(const struct kept_definitions *k, const struct wal_record *index,
+                      struct buf *out)
 {
     struct buf aliases = {.tag = MEM_CONN}, synonyms = {.tag = MEM_CONN};
     struct bytes name = index->args[1];
-    EACH_IN (const struct unit, u, &k->units) {
+    EACH_IN (const struct wal_record, u, &k->records) {
         if (u->kind == SEARCH_ALIAS && bytes_equal(u->args[2], name))
             buf_add(&aliases, &u->args[1], sizeof *u->args);
         if (u->kind != SEARCH_SYNONYMS || !bytes_equal(u->args[1], name)) continue;
@@ -70,13 +71,13 @@ static bool add_index(const struct kept_definitions *k, const struct unit *index
     return refusal == NULL;
 }
 
-/* A dictionary may come in several units. The first of them writes the words of all. */
-static bool add_dictionary(const struct kept_definitions *k, const struct unit *first,
+/* A dictionary may come in several WAL records. The first of them writes the words of all. */
+static bool add_dictionary(const struct kept_definitions *k, const struct wal_record *first,
                            struct buf *out)
 {
     struct buf words = {.tag = MEM_CONN};
     uint64_t count = 0;
-    EACH_IN (const struct unit, u, &k->units) {
+    EACH_IN (const struct wal_record, u, &k->records) {
         if (u->kind != SEARCH_WORDS || !bytes_equal(u->args[1], first->args[1])) continue;
         if (u < first) return false;
         for (uint32_t i = 2; i < u->argc; i++, count++) {
@@ -96,7 +97,7 @@ static uint64_t write_kind(const struct kept_definitions *k, uint32_t kind, stru
     struct buf all = {.tag = MEM_CONN};
     bool indexes = kind == SEARCH_INDEX;
     uint64_t count = 0;
-    EACH_IN (const struct unit, u, &k->units)
+    EACH_IN (const struct wal_record, u, &k->records)
         count += u->kind == kind && (indexes ? add_index : add_dictionary)(k, u, &all);
     if (count > 0) {
         buf_add_byte(out, RDB_OP_MODULE_AUX);
@@ -115,7 +116,7 @@ uint64_t kept_definitions_write(struct kept_definitions *k, struct buf *out)
 {
     uint64_t count = write_kind(k, SEARCH_INDEX, out);
     count += write_kind(k, SEARCH_WORDS, out);
-    buf_free(&k->units);
+    buf_free(&k->records);
     arena_free(&k->arena);
     return count;
 }

@@ -12,7 +12,7 @@
 /* The wrappers of node/replication/psync/translate.h. */
 #define TRY_SCRIPT "redis.pcall(unpack(ARGV))"
 #define NOT_MOON_SCRIPT "redis.call(unpack(ARGV))"
-#define UNIT_PREFIX "moon-unit:"
+#define RECORD_PREFIX "moon-unit:"
 
 #define BORROWED_KEY "{moonctl-import}:%zu"
 
@@ -45,10 +45,10 @@ static bool is_wanted(const struct replay *r, struct bytes key)
     return !r->from_cluster || slot_set_has(&r->slots, slot_of_key(key));
 }
 
-/* ---- units */
+/* ---- WAL records */
 
-/* The unit of an index that FT.ALTER has extended repeats all its words. */
-static void define_index(struct replay *r, const struct unit *u)
+/* The WAL record of an index that FT.ALTER has extended repeats all its words. */
+static void define_index(struct replay *r, const struct wal_record *u)
 {
     struct known_index fresh = {.hash = xxh3(u->args[1]) + u->db, .words = u->argc}, *known = NULL;
     EACH_IN (struct known_index, k, &r->indexes) {
@@ -71,7 +71,7 @@ struct quotas {
     char words[4][40]; /* id, keys, bytes, operations */
 };
 
-static void keep_quotas(const struct unit *u)
+static void keep_quotas(const struct wal_record *u)
 {
     struct quotas fresh, *place = NULL;
     for (size_t i = 0; i < 4; i++)
@@ -103,7 +103,7 @@ bool replay_set_quotas(const struct peer *target)
     return ok;
 }
 
-void replay_unit(struct replay *r, const struct unit *u)
+void replay_record(struct replay *r, const struct wal_record *u)
 {
     if (u->engine == 0 && u->argc > 0 && is_wanted(r, u->args[0])) sink_apply(r->sink, u);
     if (definition_name(u, (char[40]){0}).data == NULL || !sink_drain(r->sink)) return;
@@ -298,15 +298,15 @@ static bool is_dropped(const struct replay *r, struct bytes name)
                                         "PUBLISH", "SPUBLISH", "SCRIPT", "CLUSTER"};
     for (size_t i = 0; i < COUNT_OF(names); i++)
         if (bytes_is(name, names[i])) return true;
-    return r->from_moon && fields_skip(&name, "FT."); /* Moon sends its indexes as units. */
+    return r->from_moon && fields_skip(&name, "FT."); /* Moon sends its indexes as WAL records. */
 }
 
 static void take_record(struct replay *r, struct bytes record)
 {
     struct buf args = {.tag = MEM_CONN};
-    struct unit u;
-    if (unit_of_record(record, &args, &u))
-        replay_unit(r, &u);
+    struct wal_record u;
+    if (wal_record_of(record, &args, &u))
+        replay_record(r, &u);
     else
         (void)peer_fail(&r->sink->entry, CLI_FAILED, NULL, "the source sends a malformed record");
     buf_free(&args);
@@ -320,7 +320,7 @@ void replay_command(struct replay *r, const struct bytes *argv, uint32_t argc)
     if (is_script && bytes_is(second, NOT_MOON_SCRIPT)) return;
     if (is_script && bytes_is(second, TRY_SCRIPT)) {
         send_with_keys(r, argv + 3, argc - 3);
-    } else if (bytes_is(argv[0], "PING") && fields_skip(&second, UNIT_PREFIX)) {
+    } else if (bytes_is(argv[0], "PING") && fields_skip(&second, RECORD_PREFIX)) {
         take_record(r, second);
     } else if (bytes_is(argv[0], "SELECT") && num_parse_u64(second, &db)) {
         r->db = (uint32_t)db;

@@ -18,7 +18,7 @@ struct replay {
 void replay_init(struct replay *r);
 void replay_free(struct replay *r);
 void replay_command(struct replay *r, const struct bytes *argv, uint32_t argc);
-void replay_unit(struct replay *r, const struct unit *u);
+void replay_record(struct replay *r, const struct wal_record *u);
 /* When all replays have ended: gives the workspaces the quotas that they have on the source. */
 MUST_CHECK bool replay_set_quotas(const struct peer *target);
 

@@ -262,7 +262,7 @@ bool sink_drain(struct sink *s)
     return sink_is_ok(s);
 }
 
-void sink_apply(struct sink *s, const struct unit *u)
+void sink_apply(struct sink *s, const struct wal_record *u)
 {
     const struct bytes head[] = {BYTES_LIT("BACKUP.APPLY"), u->args[0], NUMBER(u->engine),
                                  NUMBER(u->kind)};

@@ -52,8 +52,8 @@ void sink_send_to(struct sink *s, struct lane *l, uint32_t db, const struct byte
  * one command, which is much faster; only sink_drain() makes sure that they are sent. */
 void sink_replace(struct sink *s, const struct snapshot *from);
 void sink_load(struct sink *s, const struct snapshot *from, uint32_t slot);
-void sink_apply(struct sink *s, const struct unit *u); /* one about a key */
-bool sink_drain(struct sink *s);                       /* Waits for all replies. */
+void sink_apply(struct sink *s, const struct wal_record *u); /* one about a key */
+bool sink_drain(struct sink *s);                             /* Waits for all replies. */
 /* Drains the lane, sends one command and returns its reply, which may be an error. It lasts until the lane's next call. */
 const struct resp_value *sink_call(struct sink *s, struct lane *l, uint32_t db,
                                    const struct bytes *argv, uint32_t argc);

@@ -188,7 +188,7 @@ void snapshot_payload(const struct snapshot *s, struct buf *out)
     buf_add(out, &crc, sizeof crc);
 }
 
-/* ---- units */
+/* ---- WAL records */
 
 static bool take_bytes(struct bytes *rest, size_t len, void *out)
 {
@@ -198,8 +198,8 @@ static bool take_bytes(struct bytes *rest, size_t len, void *out)
     return true;
 }
 
-/* The form is that of node/persistence/dump_unit.h. */
-bool unit_of_field(struct bytes field, struct buf *args, struct unit *out)
+/* The form is that of node/persistence/dump_record.h. */
+bool record_of_field(struct bytes field, struct buf *args, struct wal_record *out)
 {
     uint16_t slot = UINT16_MAX;
     args->len = 0;
@@ -217,18 +217,18 @@ bool unit_of_field(struct bytes field, struct buf *args, struct unit *out)
     return field.len == 0 && (slot < SLOT_COUNT || slot == UINT16_MAX);
 }
 
-bool unit_of_record(struct bytes record, struct buf *args, struct unit *out)
+bool wal_record_of(struct bytes record, struct buf *args, struct wal_record *out)
 {
-    struct journal_unit_raw raw;
+    struct journal_record_raw raw;
     args->len = 0;
-    if (journal_unit_decode(record.data, record.len, &raw) != RC_OK) return false;
-    for (struct bytes arg; journal_unit_arg(&raw.args, &arg);)
+    if (journal_record_decode(record.data, record.len, &raw) != RC_OK) return false;
+    for (struct bytes arg; journal_record_arg(&raw.args, &arg);)
         buf_add(args, &arg, sizeof arg);
-    *out = (struct unit){.engine = raw.engine,
-                         .db = raw.db,
-                         .kind = raw.opcode,
-                         .slot = raw.slot,
-                         .args = (const void *)args->data,
-                         .argc = (uint32_t)(args->len / sizeof record)};
+    *out = (struct wal_record){.engine = raw.engine,
+                               .db = raw.db,
+                               .kind = raw.opcode,
+                               .slot = raw.slot,
+                               .args = (const void *)args->data,
+                               .argc = (uint32_t)(args->len / sizeof record)};
     return raw.args.len == 0 && (raw.slot < SLOT_COUNT || raw.slot == UINT16_MAX);
 }

@@ -38,15 +38,15 @@ void snapshot_payload(const struct snapshot *s, struct buf *out);
 void snapshot_keep_alive(struct snapshot *s);
 
 /* A record of Moon's WAL that is no command: a definition, an entry of history, or an effect on a value of an engine. */
-struct unit {
+struct wal_record {
     uint8_t engine, db;
     uint32_t kind, slot; /* UINT16_MAX: all slots */
     const struct bytes *args;
     uint32_t argc;
 };
-#define UNIT_FIELD "moon-engine" /* the name of an RDB_ABOUT that holds one */
+#define RECORD_FIELD "moon-engine" /* the name of an RDB_ABOUT that holds one */
 /* The arguments lie in `field`, and their list in `args`. False: it is malformed. */
-MUST_CHECK bool unit_of_field(struct bytes field, struct buf *args, struct unit *out);
-MUST_CHECK bool unit_of_record(struct bytes record, struct buf *args, struct unit *out);
+MUST_CHECK bool record_of_field(struct bytes field, struct buf *args, struct wal_record *out);
+MUST_CHECK bool wal_record_of(struct bytes record, struct buf *args, struct wal_record *out);
 
 #endif

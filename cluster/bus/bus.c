@@ -226,7 +226,7 @@ static bool name_fits(void *ctx, struct bytes name)
     return !n->fits;
 }
 
-static enum bus_refusal judge_name(struct bus_link *l, const char **why_out)
+static enum bus_refusal check_name(struct bus_link *l, const char **why_out)
 {
     struct topo_hex hex = topo_id_hex(l->talk.node.id);
     struct naming n = {.id = bytes_of(hex.text), .pattern = bytes_of(l->bus->pattern)};
@@ -240,7 +240,7 @@ static enum bus_refusal judge_name(struct bus_link *l, const char **why_out)
     return BUS_REFUSED_NAME;
 }
 
-static enum bus_refusal judge_guest(struct bus_link *l, const struct bus_peer *p,
+static enum bus_refusal check_guest(struct bus_link *l, const struct bus_peer *p,
                                     const char **why_out)
 {
     struct bus *b = l->bus;
@@ -258,9 +258,9 @@ static enum bus_refusal judge_guest(struct bus_link *l, const struct bus_peer *p
     return ours ? BUS_REFUSED_NODE : BUS_REFUSED_CLUSTER;
 }
 
-enum bus_refusal bus__judge(struct bus_link *l, const char **why_out)
+enum bus_refusal bus__check_peer(struct bus_link *l, const char **why_out)
 {
-    enum bus_refusal refusal = judge_name(l, why_out);
+    enum bus_refusal refusal = check_name(l, why_out);
     if (refusal != BUS_REFUSALS) return refusal;
     const struct bus_peer *p = peer_find(l->bus, l->talk.node.id);
     if (p != NULL && p->close) {
@@ -274,7 +274,7 @@ enum bus_refusal bus__judge(struct bus_link *l, const char **why_out)
     const struct bus_events *events = &l->bus->opts.events;
     *why_out = events->veto != NULL ? events->veto(events->ctx, &l->talk.node) : NULL;
     if (*why_out != NULL) return BUS_REFUSED_NODE;
-    return judge_guest(l, p, why_out);
+    return check_guest(l, p, why_out);
 }
 
 /* Closes or retires an older link to the same peer, now that `l` is up. */

@@ -130,7 +130,7 @@ MUST_CHECK enum rc bus__link_send(struct bus_link *l, uint16_t channel, uint8_t 
 /* ---- Calls by which a link reports to the bus (bus.c). */
 
 void bus__refused(struct bus *b, enum bus_refusal refusal, const char *who, const char *why);
-enum bus_refusal bus__judge(struct bus_link *l, const char **why_out);
+enum bus_refusal bus__check_peer(struct bus_link *l, const char **why_out);
 /* If the link was dialled for a seed, reports the failure to on_meet(). */
 void bus__seed_failed(struct bus_link *l, const char *why);
 void bus__link_up(struct bus_link *l);

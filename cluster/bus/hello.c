@@ -244,7 +244,7 @@ static const char *hex_of(const uint8_t *bytes, size_t n, char *into)
     return into;
 }
 
-static bool judge_cluster(struct feed *f, bool meet)
+static bool check_cluster(struct feed *f, bool meet)
 {
     struct bus_talk *t = f->t;
     const uint8_t *theirs = t->node.cluster.bytes;
@@ -257,13 +257,13 @@ static bool judge_cluster(struct feed *f, bool meet)
     return reject(f, BUS_REFUSED_CLUSTER, t->why);
 }
 
-static bool judge_node(struct feed *f, bool meet)
+static bool check_node(struct feed *f, bool meet)
 {
     struct bus_talk *t = f->t;
     const char *why = NULL;
     if (topo_id_is_none(t->node.id)) return reject(f, BUS_REFUSED_FRAME, "a node without an id");
     if (topo_id_equal(t->node.id, t->self->node)) return reject(f, BUS_REFUSED_NODE, BUS_WHY_SELF);
-    if (!judge_cluster(f, meet)) return false;
+    if (!check_cluster(f, meet)) return false;
     if (!topo_id_is_none(t->expected) && !topo_id_equal(t->expected, t->node.id)) {
         struct topo_hex hex = topo_id_hex(t->node.id);
         (void)snprintf(t->why, sizeof t->why, "another node answers at this address: %s", hex.text);
@@ -327,7 +327,7 @@ static bool on_challenge(struct feed *f, struct bytes body)
     return true;
 }
 
-static bool judge_hello(struct feed *f, const struct bus_hello *h)
+static bool check_hello(struct feed *f, const struct bus_hello *h)
 {
     struct bus_talk *t = f->t;
     const struct bus_self *self = t->self;
@@ -340,7 +340,7 @@ static bool judge_hello(struct feed *f, const struct bus_hello *h)
     t->kind = h->kind;
     if (h->kind != BUS_KIND_CONTROL && !(self->takes_bulk && bus_kind_is_bulk(h->kind) && !h->meet))
         return reject(f, BUS_REFUSED_VERSION, "a kind of connection that is not known here");
-    return judge_node(f, h->meet && h->kind == BUS_KIND_CONTROL);
+    return check_node(f, h->meet && h->kind == BUS_KIND_CONTROL);
 }
 
 static bool on_hello(struct feed *f, struct bytes body)
@@ -367,7 +367,7 @@ static bool on_hello(struct feed *f, struct bytes body)
     if (key == NULL)
         return reject(f, BUS_REFUSED_REPLAY,
                       "its hello answers the challenge of another connection" OR_PASSWORD);
-    if (!judge_hello(f, &h)) return false;
+    if (!check_hello(f, &h)) return false;
     const struct bus_hello_ok ok = {.answer = answer_to(key, h.nonce, BUS_HELLO_OK, self->node),
                                     .version = t->node.version,
                                     .cluster = self->cluster,
@@ -405,7 +405,7 @@ static bool on_hello_ok(struct feed *f, struct bytes body)
                       "its answer is to the hello of another connection" OR_PASSWORD);
     if (ok.version < t->self->version_min || ok.version > t->self->version_max)
         return refuse(f, BUS_REFUSED_VERSION, "it chose a version that we do not speak");
-    if (!judge_node(f, t->meet)) return false;
+    if (!check_node(f, t->meet)) return false;
     go_up(f);
     return t->phase == BUS_UP;
 }

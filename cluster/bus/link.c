@@ -157,7 +157,7 @@ uint32_t bus_queued(const struct bus *b, struct topo_id to, uint16_t channel)
 static enum bus_refusal on_judge(void *ctx, struct bus_talk *t, const char **why_out)
 {
     (void)t;
-    return bus__judge(ctx, why_out);
+    return bus__check_peer(ctx, why_out);
 }
 
 static void on_up(void *ctx, struct bus_talk *t)

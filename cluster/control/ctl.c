@@ -41,7 +41,7 @@ void ctl__show_map(struct ctl *c)
     }
     /* CLUSTER RESET HARD has changed this node's id. */
     if (topology_node_find(c->t, c->me) == NULL) c->me = ctl__find_me(c);
-    map->unconfirmed = ctl_life(c) == 0;
+    map->unconfirmed = ctl_listed_incarnation(c) == 0;
     c->shown = slotmap_changed(c->t);
     c->opts.on_map(c->opts.ctx, map, slotmap_node_find(map, c->me));
 }
@@ -359,7 +359,7 @@ static void update_done(struct ctl_call *call, const struct ctl_result *result)
 
 static bool is_registered(const struct ctl *c)
 {
-    return ctl_life(c) != 0 && ctl__says(c, &topology_node_find(c->t, c->me)->info);
+    return ctl_listed_incarnation(c) != 0 && ctl__says(c, &topology_node_find(c->t, c->me)->info);
 }
 
 bool ctl_is_idle(const struct ctl *c)
@@ -470,7 +470,7 @@ uint64_t ctl_incarnation(const struct ctl *c)
     return c->incarnation;
 }
 
-uint64_t ctl_life(const struct ctl *c)
+uint64_t ctl_listed_incarnation(const struct ctl *c)
 {
     const struct topo_node *node = topology_node_find(c->t, c->me);
     if (node == NULL || (c->is_member && node->info.incarnation != c->life)) return 0;

@@ -177,7 +177,7 @@ uint64_t ctl_incarnation(const struct ctl *c);
 /* Returns the incarnation under which the topology lists this process, or 0 if it does not. That
  * happens when the node has restarted and not yet reached a majority, so its topology may be
  * stale, or when the node was forgotten. */
-uint64_t ctl_life(const struct ctl *c);
+uint64_t ctl_listed_incarnation(const struct ctl *c);
 bool ctl_is_forgotten(const struct ctl *c);
 void ctl_status(const struct ctl *c, struct rl_status *out);
 

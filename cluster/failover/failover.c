@@ -13,7 +13,7 @@
 #define HOLD_TENTHS 20u    /* Commands are held back this long, then refused. */
 #define REQUEST_TENTHS 50u /* A CLUSTER FAILOVER fails after this long. */
 /* The longest heartbeat interval, since other members may still use a shorter lease time. */
-#define BEAT_MS_MAX 100u
+#define HEARTBEAT_MS_MAX 100u
 #define RETRY_MS 100u /* The shortest time between two proposals of the same type. */
 
 #ifdef MOON_TEST
@@ -68,7 +68,7 @@ bool group__hears(const struct group *g, const struct peer *p)
     return p->heard_ms != 0 && g->in.now_ms - p->heard_ms <= tenths(g, SUSPECT_TENTHS);
 }
 
-static struct topo_member present_life(const struct group *g, struct topo_id node)
+static struct topo_member present_incarnation(const struct group *g, struct topo_id node)
 {
     const struct topo_node *n = topology_node_find(g->in.topology, node);
     return (struct topo_member){node, n != NULL ? n->info.incarnation : 0};
@@ -81,7 +81,8 @@ static void update_peers(struct group *g)
     struct tenure *t = &g->tenure;
     for (uint32_t i = t->peers_count; i-- > 0;) {
         struct topo_member who = t->peers[i].who;
-        if (find_member(g->topo, who.node) == NULL || !same_life(who, present_life(g, who.node)))
+        if (find_member(g->topo, who.node) == NULL ||
+            !same_incarnation(who, present_incarnation(g, who.node)))
             t->peers[i] = t->peers[--t->peers_count];
     }
     for (uint32_t i = 0; i < g->topo->members_count; i++) {
@@ -89,8 +90,8 @@ static void update_peers(struct group *g)
         if (topo_id_equal(node, g->in.me.node)) continue;
         struct peer *p = group__peer(g, node);
         if (p == NULL)
-            t->peers[t->peers_count++] = (struct peer){.who = present_life(g, node)};
-        else if (p->beat_is_new)
+            t->peers[t->peers_count++] = (struct peer){.who = present_incarnation(g, node)};
+        else if (p->heartbeat_is_new)
             p->heard_ms = g->in.now_ms;
     }
     assert(t->peers_count + 1 == g->topo->members_count);
@@ -105,33 +106,35 @@ static void count_lost(struct group *g, struct group_position other)
         g->lost_bytes = later(g->lost_bytes, other.offset - g->promoted_at.offset);
 }
 
-void group_receive(struct group *g, struct topo_id from, const struct group_beat *beat)
+void group_receive(struct group *g, struct topo_id from, const struct group_heartbeat *heartbeat)
 {
     struct peer *p = group__peer(g, from);
-    if (p == NULL || !topo_id_equal(beat->group, g->orders.group)) return;
-    count_lost(g, beat->position);
-    if (beat->history != g->orders.history || beat->incarnation != p->who.incarnation) return;
-    p->beat = *beat;
-    p->beat_is_new = true;
+    if (p == NULL || !topo_id_equal(heartbeat->group, g->orders.group)) return;
+    count_lost(g, heartbeat->position);
+    if (heartbeat->history != g->orders.history || heartbeat->incarnation != p->who.incarnation)
+        return;
+    p->heartbeat = *heartbeat;
+    p->heartbeat_is_new = true;
 }
 
-static void send_beats(struct group *g)
+static void send_heartbeats(struct group *g)
 {
-    assert(g->beat.history == g->orders.history && g->beat.epoch == g->orders.epoch);
-    const struct group_beat *b = &g->beat, *sent = &g->sent;
+    assert(g->heartbeat.history == g->orders.history && g->heartbeat.epoch == g->orders.epoch);
+    const struct group_heartbeat *b = &g->heartbeat, *sent = &g->sent;
     bool news = b->history != sent->history || b->epoch != sent->epoch || b->flags != sent->flags ||
                 b->claim != sent->claim || !topo_id_equal(b->successor, sent->successor);
     uint64_t quiet_ms = g->in.now_ms - g->sent_ms;
-    bool due = news || quiet_ms >= tenths(g, 1) || quiet_ms >= BEAT_MS_MAX;
+    bool due = news || quiet_ms >= tenths(g, 1) || quiet_ms >= HEARTBEAT_MS_MAX;
     for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
         struct peer *p = &g->tenure.peers[i];
         /* A replica answers the primary's heartbeat at once. The primary does the same for a
          * replica that has not granted it a lease yet. */
-        bool answer = g->orders.role == GROUP_PRIMARY
-                          ? p->granted_ms == 0
-                          : b->stamp_ms != sent->stamp_ms && same_life(p->who, g->orders.primary);
-        if (due || (p->beat_is_new && answer)) g->out.send(g->out.ctx, p->who.node, b);
-        p->beat_is_new = false;
+        bool answer =
+            g->orders.role == GROUP_PRIMARY
+                ? p->granted_ms == 0
+                : b->stamp_ms != sent->stamp_ms && same_incarnation(p->who, g->orders.primary);
+        if (due || (p->heartbeat_is_new && answer)) g->out.send(g->out.ctx, p->who.node, b);
+        p->heartbeat_is_new = false;
     }
     g->sent = *b;
     if (due) g->sent_ms = g->in.now_ms;
@@ -184,11 +187,11 @@ static bool same_orders(const struct group_orders *a, const struct group_orders 
 {
     if (a->role != b->role || a->service != b->service || !topo_id_equal(a->group, b->group) ||
         a->epoch != b->epoch || a->history != b->history || a->mode != b->mode ||
-        !same_life(a->me, b->me) || !same_life(a->primary, b->primary) ||
+        !same_incarnation(a->me, b->me) || !same_incarnation(a->primary, b->primary) ||
         a->too_few != b->too_few || a->replicas_count != b->replicas_count)
         return false;
     for (uint32_t i = 0; i < a->replicas_count; i++)
-        if (!same_life(a->replicas[i].who, b->replicas[i].who) ||
+        if (!same_incarnation(a->replicas[i].who, b->replicas[i].who) ||
             a->replicas[i].awaited != b->replicas[i].awaited)
             return false;
     return true;
@@ -261,7 +264,7 @@ static void begin_tenure(struct group *g)
 {
     const struct tenure *old = &g->tenure;
     uint64_t opens_ms = 0;
-    if (old->bound && same_life(g->next.primary, g->in.me)) {
+    if (old->bound && same_incarnation(g->next.primary, g->in.me)) {
         /* If this member was not in sync, the previous primary relied on a lease from the Raft
          * log rather than from this member. That lease can no longer be renewed; wait until it
          * has expired. */
@@ -270,12 +273,12 @@ static void begin_tenure(struct group *g)
         g->promoted_at = g->in.report->position;
         g->lost_bytes = 0;
         for (uint32_t i = 0; i < old->peers_count; i++)
-            count_lost(g, old->peers[i].beat.position);
+            count_lost(g, old->peers[i].heartbeat.position);
     }
     if (g->topo->members_count > 1)
         log_notice("group", "%s{primary} is the primary in epoch %" PRIu64 "{epoch}",
-                   same_life(g->next.primary, g->in.me) ? "this node"
-                                                        : topo_id_hex(g->topo->primary).text,
+                   same_incarnation(g->next.primary, g->in.me) ? "this node"
+                                                               : topo_id_hex(g->topo->primary).text,
                    g->topo->epoch);
     memset(&g->tenure, 0, sizeof g->tenure);
     g->tenure.began_ms = g->in.now_ms;
@@ -293,16 +296,17 @@ static void take_part(struct group *g)
     o->mode = (enum topo_mode)topo->mode;
     o->primary = (struct topo_member){topo->primary, group__member(g, topo->primary)->incarnation};
     if (!topo_id_equal(o->group, g->orders.group) || o->history != g->orders.history ||
-        !same_life(o->me, g->orders.me))
+        !same_incarnation(o->me, g->orders.me))
         begin_tenure(g);
     update_peers(g);
-    g->beat = (struct group_beat){.group = topo->id,
-                                  .history = topo->history,
-                                  .epoch = topo->epoch,
-                                  .incarnation = g->in.me.incarnation,
-                                  .flags = g->in.report->disk_failed ? BEAT_DISK_FAILED : 0,
-                                  .position = g->in.report->position};
-    if (same_life(o->primary, g->in.me))
+    g->heartbeat =
+        (struct group_heartbeat){.group = topo->id,
+                                 .history = topo->history,
+                                 .epoch = topo->epoch,
+                                 .incarnation = g->in.me.incarnation,
+                                 .flags = g->in.report->disk_failed ? HEARTBEAT_DISK_FAILED : 0,
+                                 .position = g->in.report->position};
+    if (same_incarnation(o->primary, g->in.me))
         group__lead(g);
     else
         group__follow(g);
@@ -331,7 +335,7 @@ bool group_step(struct group *g, const struct group_inputs *in)
         .role = GROUP_FENCED, .service = GROUP_HOLD, .mode = TOPO_ASYNC, .me = in->me};
     g->next_lease_ms = 0;
     g->state = "starting";
-    bool active = g->topo != NULL && same_life(in->me, present_life(g, in->me.node));
+    bool active = g->topo != NULL && same_incarnation(in->me, present_incarnation(g, in->me.node));
     if (active) take_part(g);
     watch_request(g, active);
     give_orders(g);
@@ -339,7 +343,7 @@ bool group_step(struct group *g, const struct group_inputs *in)
      * (orders.h). A heartbeat before that would claim that this member has no data, and a member
      * with less could be promoted. */
     bool has_reported = in->report->intact || in->report->serial != 0;
-    if (active && has_reported) send_beats(g);
+    if (active && has_reported) send_heartbeats(g);
     return g->hurry;
 }
 

@@ -18,21 +18,21 @@
 
 /* A beat is a heartbeat, the only message on the BUS_GROUP channel. failover.proto explains its
  * fields. */
-#define GROUP_BEAT 1u
-struct group_beat {
+#define GROUP_HEARTBEAT 1u
+struct group_heartbeat {
     struct topo_id group;
     uint64_t history, epoch, incarnation, stamp_ms;
     uint32_t lease_ms, flags, claim;
     struct group_position position;
     struct topo_id successor;
 };
-void group_beat_encode(const struct group_beat *beat, struct buf *out);
-MUST_CHECK bool group_beat_decode(struct bytes body, struct group_beat *out);
+void group_heartbeat_encode(const struct group_heartbeat *heartbeat, struct buf *out);
+MUST_CHECK bool group_heartbeat_decode(struct bytes body, struct group_heartbeat *out);
 
 /* These callbacks are called only from within group_step(). */
 struct group_outputs {
     /* Sends a heartbeat, which may be lost, duplicated or reordered. */
-    void (*send)(void *ctx, struct topo_id to, const struct group_beat *beat);
+    void (*send)(void *ctx, struct topo_id to, const struct group_heartbeat *heartbeat);
     /* Proposes a Raft entry. There is one proposal at a time, and the owner answers each with
      * group_proposed(). Returns false if the proposal was not accepted; no answer follows then. */
     bool (*propose)(void *ctx, uint32_t type, const void *body);
@@ -67,7 +67,7 @@ void group_free(struct group *g);
  * group_request(), after a change of the topology, and about every 25 ms. Returns true if
  * clients are waiting on the data plane's next report; call again within a millisecond then. */
 bool group_step(struct group *g, const struct group_inputs *in);
-void group_receive(struct group *g, struct topo_id from, const struct group_beat *beat);
+void group_receive(struct group *g, struct topo_id from, const struct group_heartbeat *heartbeat);
 /* Reports the end of a proposal. `decided` means that the entry was applied or refused and that
  * this node's topology includes it. Otherwise it may still be applied later. */
 void group_proposed(struct group *g, bool decided);

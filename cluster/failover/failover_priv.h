@@ -14,16 +14,16 @@
 #define guard(name) true
 #endif
 
-extern const struct wire_type group_beat_wire;
+extern const struct wire_type group_heartbeat_wire;
 
-/* The numbers of enum beat_flag and enum claim are part of the protocol. */
-enum beat_flag {
-    BEAT_DISK_FAILED = 1,
-    BEAT_DOES_NOT_STAND = 2,
-    BEAT_RESIGNS = 4, /* The primary cannot serve; any in-sync replica may take over. */
-    BEAT_ASKS_HANDOVER = 8,
+/* The numbers of enum heartbeat_flag and enum claim are part of the protocol. */
+enum heartbeat_flag {
+    HEARTBEAT_DISK_FAILED = 1,
+    HEARTBEAT_NOT_CANDIDATE = 2,
+    HEARTBEAT_RESIGNS = 4, /* The primary cannot serve; any in-sync replica may take over. */
+    HEARTBEAT_ASKS_HANDOVER = 8,
     /* The replica is shutting down, and waits to be taken out of the in-sync set. */
-    BEAT_STOPS = 16,
+    HEARTBEAT_STOPS = 16,
 };
 /* A claim says how good a member's data is for promotion; higher is better. */
 enum claim {
@@ -37,8 +37,9 @@ enum claim {
 /* Another member of the group, in the incarnation that the topology lists for it. */
 struct peer {
     struct topo_member who;
-    struct group_beat beat; /* The peer's last heartbeat in the group's current history. */
-    bool beat_is_new;
+    struct group_heartbeat
+        heartbeat; /* The peer's last heartbeat in the group's current history. */
+    bool heartbeat_is_new;
     uint64_t heard_ms; /* When the peer's last heartbeat came; 0 if none has. */
     /* Only the primary uses the remaining fields. */
     /* The start and end of the newest lease that the peer granted. */
@@ -46,7 +47,7 @@ struct peer {
     uint64_t synced_ms; /* The peer has everything that was written before this time. */
     /* How much of the time since synced_ms the primary itself was stalled. */
     uint64_t excused_ms;
-    /* When the peer's heartbeats began to have BEAT_STOPS; 0 if they do not have it. */
+    /* When the peer's heartbeats began to have HEARTBEAT_STOPS; 0 if they do not have it. */
     uint64_t stops_ms;
 };
 
@@ -96,7 +97,7 @@ struct group {
     uint64_t step_ms; /* The time since the previous step. */
     const struct topo_group *topo;
     struct group_orders next;
-    struct group_beat beat;
+    struct group_heartbeat heartbeat;
     uint64_t next_lease_ms;
     bool hurry;
 
@@ -104,7 +105,7 @@ struct group {
      * set and the heartbeat last sent. */
     struct group_orders orders;
     uint64_t lease_until_ms;
-    struct group_beat sent;
+    struct group_heartbeat sent;
     uint64_t sent_ms;
     const char *state;
     uint64_t started_ms;
@@ -142,7 +143,7 @@ static inline uint64_t later(uint64_t a, uint64_t b)
     return a > b ? a : b;
 }
 
-static inline bool same_life(struct topo_member a, struct topo_member b)
+static inline bool same_incarnation(struct topo_member a, struct topo_member b)
 {
     return a.incarnation == b.incarnation && topo_id_equal(a.node, b.node);
 }

@@ -30,7 +30,7 @@ static void take_farewells(struct group *g)
 {
     for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
         struct peer *p = &g->tenure.peers[i];
-        if ((p->beat.flags & BEAT_STOPS) == 0)
+        if ((p->heartbeat.flags & HEARTBEAT_STOPS) == 0)
             p->stops_ms = 0;
         else if (p->stops_ms == 0)
             p->stops_ms = g->in.now_ms;
@@ -42,10 +42,12 @@ static void take_grants(struct group *g)
 {
     for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
         struct peer *p = &g->tenure.peers[i];
-        if (!p->beat_is_new || p->beat.stamp_ms == 0 || p->beat.stamp_ms > g->in.now_ms) continue;
-        uint64_t from_ms = guard(LEASE_FROM_SENDING) ? p->beat.stamp_ms : g->in.now_ms;
+        if (!p->heartbeat_is_new || p->heartbeat.stamp_ms == 0 ||
+            p->heartbeat.stamp_ms > g->in.now_ms)
+            continue;
+        uint64_t from_ms = guard(LEASE_FROM_SENDING) ? p->heartbeat.stamp_ms : g->in.now_ms;
         p->granted_ms = later(p->granted_ms, from_ms);
-        p->lease_until_ms = later(p->lease_until_ms, from_ms + p->beat.lease_ms);
+        p->lease_until_ms = later(p->lease_until_ms, from_ms + p->heartbeat.lease_ms);
     }
 }
 
@@ -55,8 +57,8 @@ static void take_progress(struct group *g)
     for (uint32_t i = 0; i < r->replicas_count; i++) {
         struct peer *p = group__peer(g, r->replicas[i].who.node);
         uint32_t lag_ms = r->replicas[i].lag_ms;
-        if (p != NULL && same_life(p->who, r->replicas[i].who) && lag_ms != GROUP_NO_STREAM &&
-            lag_ms < g->in.now_ms)
+        if (p != NULL && same_incarnation(p->who, r->replicas[i].who) &&
+            lag_ms != GROUP_NO_STREAM && lag_ms < g->in.now_ms)
             p->synced_ms = later(p->synced_ms, g->in.now_ms - lag_ms);
     }
 }
@@ -84,7 +86,7 @@ static bool is_near(const struct group *g, const struct peer *p)
     assert(p->synced_ms <= now_ms && p->granted_ms <= now_ms);
     return p->synced_ms != 0 && now_ms - p->synced_ms <= tenths(g, NEAR_TENTHS) &&
            p->granted_ms != 0 && now_ms - p->granted_ms <= tenths(g, NEAR_TENTHS) &&
-           (p->beat.flags & (BEAT_DISK_FAILED | BEAT_STOPS)) == 0;
+           (p->heartbeat.flags & (HEARTBEAT_DISK_FAILED | HEARTBEAT_STOPS)) == 0;
 }
 
 /* ---- removing replicas from the in-sync set */
@@ -95,14 +97,14 @@ static const char *reason_to_expel(const struct group *g, const struct peer *p)
     assert(is_in_sync(g, p));
     uint32_t lag_max = g->topo->mode == TOPO_ASYNC ? LAG_TENTHS_ASYNC : LAG_TENTHS_SYNC;
     if (group__member(g, p->who.node)->incarnation != p->who.incarnation) return "has restarted";
-    if ((p->beat.flags & BEAT_DISK_FAILED) != 0) return "cannot write to its disk";
+    if ((p->heartbeat.flags & HEARTBEAT_DISK_FAILED) != 0) return "cannot write to its disk";
     /* The entry may need the stopping replica's Raft vote, so it is proposed before the replica
      * exits. */
     if (p->stops_ms != 0 && g->in.now_ms - p->stops_ms >= FAREWELL_MS && !g->in.stopping)
         return "stops";
     /* A replica that runs for promotion grants no lease. It gets extra time, because expelling
      * it would undo CLUSTER FAILOVER FORCE. */
-    bool stands = group__hears(g, p) && p->beat.stamp_ms == 0;
+    bool stands = group__hears(g, p) && p->heartbeat.stamp_ms == 0;
     uint32_t extra = stands ? TAKE_OVER_TENTHS : 0;
     if (group__since(g, p->granted_ms) > tenths(g, SUSPECT_TENTHS + extra))
         return "does not answer";
@@ -191,7 +193,7 @@ static bool attempt_advance(struct group *g, struct attempt *a)
     if (a->stage == ATTEMPT_BOUND) attempt_settle(g, a);
     if (a->stage == ATTEMPT_NONE || a->stage == ATTEMPT_BOUND) return false;
     const struct peer *p = group__peer(g, a->with.node);
-    if (p == NULL || !same_life(p->who, a->with) || attempt_is_late(g, a)) {
+    if (p == NULL || !same_incarnation(p->who, a->with) || attempt_is_late(g, a)) {
         a->stage = ATTEMPT_NONE;
         return false;
     }
@@ -261,7 +263,8 @@ static struct topo_id best_successor(const struct group *g)
     const struct peer *best = NULL;
     for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
         const struct peer *p = &g->tenure.peers[i];
-        if (!is_in_sync(g, p) || !group__hears(g, p) || (p->beat.flags & BEAT_DOES_NOT_STAND) != 0)
+        if (!is_in_sync(g, p) || !group__hears(g, p) ||
+            (p->heartbeat.flags & HEARTBEAT_NOT_CANDIDATE) != 0)
             continue;
         if (best == NULL || p->synced_ms > best->synced_ms) best = p;
     }
@@ -278,12 +281,12 @@ static void hand_over(struct group *g)
         log_notice("group", "handing over to %s{replica}, which has all writes",
                    topo_id_hex(a->with.node).text);
     }
-    if (a->stage == ATTEMPT_BOUND) g->beat.successor = a->with.node;
+    if (a->stage == ATTEMPT_BOUND) g->heartbeat.successor = a->with.node;
     /* Serve clients between two attempts. */
     if (g->tenure.join.stage != ATTEMPT_NONE || g->orders.service != GROUP_SERVE) return;
     for (uint32_t i = 0; i < g->tenure.peers_count && a->stage == ATTEMPT_NONE; i++) {
         const struct peer *p = &g->tenure.peers[i];
-        bool wanted = (p->beat.flags & BEAT_ASKS_HANDOVER) != 0 ||
+        bool wanted = (p->heartbeat.flags & HEARTBEAT_ASKS_HANDOVER) != 0 ||
                       (g->in.stopping && topo_id_equal(p->who.node, g->tenure.successor));
         if (wanted && is_in_sync(g, p) && is_near(g, p)) attempt_begin(g, a, p);
     }
@@ -320,7 +323,7 @@ static void list_replicas(struct group *g)
         struct group_replica r = order_for(g, p);
         g->next.replicas[g->next.replicas_count++] = r;
         if (r.awaited && guard(LEASE) && !planted(NO_LEASE))
-            shorten_lease(g, same_life(r.who, p->who) ? p->lease_until_ms : 0);
+            shorten_lease(g, same_incarnation(r.who, p->who) ? p->lease_until_ms : 0);
         any_eligible |= group__member(g, p->who.node)->standing == TOPO_ELIGIBLE;
     }
     if (!any_eligible || !guard(LOG_LEASE)) return;
@@ -351,7 +354,7 @@ static void choose_service(struct group *g)
 
 void group__lead(struct group *g)
 {
-    assert(same_life(g->next.primary, g->in.me));
+    assert(same_incarnation(g->next.primary, g->in.me));
     struct tenure *t = &g->tenure;
     g->next.role = GROUP_PRIMARY;
     g->next.too_few = topo_group_isr(g->topo) < g->topo->min_isr && guard(TOO_FEW);
@@ -371,9 +374,10 @@ void group__lead(struct group *g)
     list_replicas(g);
     choose_service(g);
     assert(g->next.service != GROUP_SERVE || g->in.now_ms < g->next_lease_ms);
-    g->beat.stamp_ms = g->in.now_ms;
-    g->beat.lease_ms = g->in.settings.lease_ms;
+    g->heartbeat.stamp_ms = g->in.now_ms;
+    g->heartbeat.lease_ms = g->in.settings.lease_ms;
     bool stuck = t->opened && t->unserved_ms != 0 &&
                  group__since(g, t->unserved_ms) > tenths(g, RESIGN_TENTHS);
-    if (stuck || g->in.report->disk_failed || g->in.report->hangs) g->beat.flags |= BEAT_RESIGNS;
+    if (stuck || g->in.report->disk_failed || g->in.report->hangs)
+        g->heartbeat.flags |= HEARTBEAT_RESIGNS;
 }

@@ -21,7 +21,7 @@ static const struct topo_group_member *self(const struct group *g)
 static struct peer *primary_of(struct group *g)
 {
     struct peer *p = group__peer(g, g->next.primary.node);
-    return p != NULL && same_life(p->who, g->next.primary) ? p : NULL;
+    return p != NULL && same_incarnation(p->who, g->next.primary) ? p : NULL;
 }
 
 static bool is_primary_node(const struct group *g, struct topo_id node)
@@ -50,8 +50,8 @@ static enum claim own_claim(const struct group *g)
 
 static bool is_better(const struct group *g, const struct peer *p)
 {
-    struct group_position theirs = p->beat.position, ours = g->beat.position;
-    if (p->beat.claim != g->beat.claim) return p->beat.claim > g->beat.claim;
+    struct group_position theirs = p->heartbeat.position, ours = g->heartbeat.position;
+    if (p->heartbeat.claim != g->heartbeat.claim) return p->heartbeat.claim > g->heartbeat.claim;
     /* A primary that restarts with a different number of shards has all its data but no
      * position. */
     if (is_primary_node(g, p->who.node) && !is_known(theirs)) return true;
@@ -64,15 +64,15 @@ static bool is_better(const struct group *g, const struct peer *p)
 
 static uint32_t better_candidates(const struct group *g)
 {
-    assert(g->beat.claim != CLAIM_NONE);
+    assert(g->heartbeat.claim != CLAIM_NONE);
     /* A better member that is unwilling to be promoted still counts if it may be the only one
      * with the data. */
-    bool all_count = g->beat.claim == CLAIM_EMPTY ||
-                     (g->topo->mode == TOPO_SYNC && g->beat.claim != CLAIM_IN_MEMORY);
+    bool all_count = g->heartbeat.claim == CLAIM_EMPTY ||
+                     (g->topo->mode == TOPO_SYNC && g->heartbeat.claim != CLAIM_IN_MEMORY);
     uint32_t count = 0;
     for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
         const struct peer *p = &g->tenure.peers[i];
-        bool stands = (p->beat.flags & BEAT_DOES_NOT_STAND) == 0;
+        bool stands = (p->heartbeat.flags & HEARTBEAT_NOT_CANDIDATE) == 0;
         count += group__hears(g, p) && (stands || all_count) && is_better(g, p);
     }
     return count;
@@ -85,8 +85,8 @@ static bool rivals_are_back(const struct group *g)
     for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
         const struct peer *p = &g->tenure.peers[i];
         bool rival = group__member(g, p->who.node)->standing != TOPO_OUTSIDE ||
-                     g->beat.claim < CLAIM_ON_DISK;
-        if (rival && !(group__hears(g, p) && p->beat.epoch == g->topo->epoch)) return false;
+                     g->heartbeat.claim < CLAIM_ON_DISK;
+        if (rival && !(group__hears(g, p) && p->heartbeat.epoch == g->topo->epoch)) return false;
     }
     return true;
 }
@@ -95,12 +95,12 @@ static bool rivals_are_back(const struct group *g)
  * docs/operating/failover.md has these rules as a table. */
 static bool may_recover(struct group *g)
 {
-    assert(g->tenure.gone_ms != 0 && g->beat.claim != CLAIM_IN_MEMORY);
+    assert(g->tenure.gone_ms != 0 && g->heartbeat.claim != CLAIM_IN_MEMORY);
     if (g->tenure.peers_count == 0) return true;
-    if (g->beat.claim == CLAIM_NONE) return false;
-    if (g->beat.claim == CLAIM_BEHIND && !guard(IN_SYNC_ONLY)) return true;
+    if (g->heartbeat.claim == CLAIM_NONE) return false;
+    if (g->heartbeat.claim == CLAIM_BEHIND && !guard(IN_SYNC_ONLY)) return true;
     if (better_candidates(g) > 0) return false;
-    if (g->beat.claim < CLAIM_ON_DISK) {
+    if (g->heartbeat.claim < CLAIM_ON_DISK) {
         /* A primary that is merely silent needs no lease from this member, and may still be
          * serving. */
         if (g->topo->mode != TOPO_ASYNC || primary_of(g) != NULL) return false;
@@ -116,15 +116,15 @@ static bool primary_is_gone(struct group *g)
 {
     const struct peer *p = primary_of(g);
     if (p == NULL || group__since(g, p->heard_ms) > tenths(g, SUSPECT_TENTHS)) return true;
-    return (p->beat.flags & BEAT_RESIGNS) != 0 && g->beat.claim == CLAIM_IN_MEMORY &&
+    return (p->heartbeat.flags & HEARTBEAT_RESIGNS) != 0 && g->heartbeat.claim == CLAIM_IN_MEMORY &&
            self(g)->standing == TOPO_IN_SYNC;
 }
 
 static bool is_successor(struct group *g)
 {
     const struct peer *p = primary_of(g);
-    return p != NULL && p->beat.epoch == g->topo->epoch &&
-           topo_id_equal(p->beat.successor, g->in.me.node);
+    return p != NULL && p->heartbeat.epoch == g->topo->epoch &&
+           topo_id_equal(p->heartbeat.successor, g->in.me.node);
 }
 
 /* Returns true if this member reaches enough others to meet min_isr. An eligible member that
@@ -139,11 +139,11 @@ static bool could_serve(const struct group *g)
 
 #define NO_CAUSE ((enum topo_cause)0)
 
-static enum topo_cause cause_to_stand(struct group *g)
+static enum topo_cause reason_for_candidacy(struct group *g)
 {
     bool gone = g->tenure.gone_ms != 0;
-    bool willing = gone && (g->beat.flags & BEAT_DOES_NOT_STAND) == 0;
-    if (g->beat.claim == CLAIM_IN_MEMORY) {
+    bool willing = gone && (g->heartbeat.flags & HEARTBEAT_NOT_CANDIDATE) == 0;
+    if (g->heartbeat.claim == CLAIM_IN_MEMORY) {
         if (is_successor(g)) return TOPO_PLANNED;
         if (g->request.kind >= GROUP_FORCE) return TOPO_FAILOVER;
         if (self(g)->standing == TOPO_ELIGIBLE && !could_serve(g)) return NO_CAUSE;
@@ -159,7 +159,7 @@ const char *group__request_obstacle(struct group *g)
 {
     assert(g->next.role != GROUP_PRIMARY && !g->tenure.bound);
     bool gone = g->tenure.gone_ms != 0;
-    if (g->beat.claim == CLAIM_IN_MEMORY)
+    if (g->heartbeat.claim == CLAIM_IN_MEMORY)
         return gone ? "ERR Master is down or failed, please use CLUSTER FAILOVER FORCE"
                     : "ERR The primary has not handed over: this replica lags, or the primary "
                       "cannot reach a majority of the Raft voters. See CLUSTER GROUP INFO there";
@@ -185,7 +185,7 @@ static bool leases_have_ended(struct group *g, enum topo_cause cause)
 static bool propose_promotion(struct group *g, enum topo_cause cause)
 {
     assert(g->orders.role == GROUP_FENCED && g->next.role == GROUP_FENCED);
-    assert(cause != NO_CAUSE && g->beat.stamp_ms == 0);
+    assert(cause != NO_CAUSE && g->heartbeat.stamp_ms == 0);
     struct topo_member drop[TOPOLOGY_MEMBERS_MAX];
     struct topo_promote entry = {.group = g->topo->id,
                                  .epoch = g->topo->epoch,
@@ -209,7 +209,7 @@ static bool propose_promotion(struct group *g, enum topo_cause cause)
 
 static void stand(struct group *g, enum topo_cause cause)
 {
-    assert(cause == TOPO_RECOVER || cause == TOPO_RESTART || g->beat.claim == CLAIM_IN_MEMORY);
+    assert(cause == TOPO_RECOVER || cause == TOPO_RESTART || g->heartbeat.claim == CLAIM_IN_MEMORY);
     assert(cause != TOPO_RESTART || g->tenure.peers_count == 0);
     struct tenure *t = &g->tenure;
     g->state = "standing";
@@ -237,28 +237,28 @@ static void stand(struct group *g, enum topo_cause cause)
 
 static void grant(struct group *g, const struct peer *primary)
 {
-    assert(same_life(primary->who, g->next.primary));
+    assert(same_incarnation(primary->who, g->next.primary));
     assert(!g->tenure.bound || !guard(FENCE));
-    const struct group_beat *from = primary->beat_is_new ? &primary->beat : &g->sent;
-    g->beat.stamp_ms = from->stamp_ms;
-    g->beat.lease_ms = from->lease_ms;
-    if (!primary->beat_is_new) return;
+    const struct group_heartbeat *from = primary->heartbeat_is_new ? &primary->heartbeat : &g->sent;
+    g->heartbeat.stamp_ms = from->stamp_ms;
+    g->heartbeat.lease_ms = from->lease_ms;
+    if (!primary->heartbeat_is_new) return;
     g->primary_lease_ms = from->lease_ms;
     g->promised_ms = later(g->promised_ms, g->in.now_ms + grace_ms(from->lease_ms));
 }
 
 void group__follow(struct group *g)
 {
-    assert(!same_life(g->next.primary, g->in.me) && g->next.role == GROUP_FENCED);
+    assert(!same_incarnation(g->next.primary, g->in.me) && g->next.role == GROUP_FENCED);
     struct tenure *t = &g->tenure;
     const struct peer *primary = primary_of(g);
-    g->beat.claim = own_claim(g);
+    g->heartbeat.claim = own_claim(g);
     if (!is_primary_node(g, g->in.me.node)) {
         g->next.service = GROUP_SERVE; /* The slot map redirects clients to the primary. */
         if (g->in.settings.no_failover || g->in.report->disk_failed || g->in.report->hangs ||
             g->in.stopping)
-            g->beat.flags |= BEAT_DOES_NOT_STAND;
-        if (g->in.stopping) g->beat.flags |= BEAT_STOPS;
+            g->heartbeat.flags |= HEARTBEAT_NOT_CANDIDATE;
+        if (g->in.stopping) g->heartbeat.flags |= HEARTBEAT_STOPS;
     }
     if (!primary_is_gone(g))
         t->gone_ms = 0;
@@ -275,7 +275,7 @@ void group__follow(struct group *g)
     bool stays_out = g->in.stopping && self(g)->standing != TOPO_IN_SYNC;
     if (primary != NULL && !stays_out) g->next.role = GROUP_REPLICA;
     g->state = t->gone_ms != 0 ? "primary-gone" : "following";
-    enum topo_cause cause = cause_to_stand(g);
+    enum topo_cause cause = reason_for_candidacy(g);
     /* Without a Raft majority no member can be promoted, so withholding leases would stop the
      * group for nothing. */
     if (cause != NO_CAUSE && (primary == NULL || cause == TOPO_PLANNED || group__log_answers(g))) {
@@ -284,5 +284,5 @@ void group__follow(struct group *g)
     }
     if (primary != NULL) grant(g, primary);
     if (g->request.kind == GROUP_HANDOVER && group__log_answers(g))
-        g->beat.flags |= BEAT_ASKS_HANDOVER;
+        g->heartbeat.flags |= HEARTBEAT_ASKS_HANDOVER;
 }

@@ -145,8 +145,9 @@ bool membership_was_laid_out(const struct loop *l, uint32_t *replicas_out)
 
 static void make_own_group(struct loop *l)
 {
-    struct topo_group_create create = {
-        .mode = TOPO_ASYNC, .min_isr = 1, .primary = {ctl_me(l->ctl), ctl_life(l->ctl)}};
+    struct topo_group_create create = {.mode = TOPO_ASYNC,
+                                       .min_isr = 1,
+                                       .primary = {ctl_me(l->ctl), ctl_listed_incarnation(l->ctl)}};
     rng_secret(create.group.bytes, sizeof create.group.bytes);
     (void)loop__propose(l, &l->forming, TOPO_GROUP_CREATE, &create);
 }
@@ -155,7 +156,7 @@ void form__tick(struct loop *l)
 {
     const struct topology *t = loop__topology(l);
     uint32_t count = l->settings.initial_nodes;
-    if (ctl_life(l->ctl) == 0) return;
+    if (ctl_listed_incarnation(l->ctl) == 0) return;
     if (loop__own_group(l) != NULL) l->in_group_ms = l->now_ms;
     if (l->now_ms - l->in_group_ms >= NO_GROUP_MS && l->data_loaded && !l->opts.has_keys())
         make_own_group(l);

@@ -325,7 +325,7 @@ static bool should_be_down(const struct loop *l, const struct topo_node *node)
     return 2 * (reports + 1) > alive + 1;
 }
 
-static void judge_nodes(struct loop *l)
+static void check_nodes(struct loop *l)
 {
     const struct topology *t = loop__topology(l);
     for (uint32_t i = 0; i < l->verdicts_count; i++)
@@ -359,7 +359,7 @@ void health__tick(struct loop *l)
     discount_pause(l);
     health__take_own_log(l);
     update_watched(l);
-    if (loop__leads(l)) judge_nodes(l);
+    if (loop__leads(l)) check_nodes(l);
     if (l->now_ms < l->status_at_ms) return;
     l->status_at_ms = l->now_ms + period_ms(l);
     send_statuses(l);

@@ -250,7 +250,7 @@ static bool is_named(const struct topo_member *list, uint32_t count, struct topo
     return false;
 }
 
-static struct topo_member life_of(const struct topo_group_member *m)
+static struct topo_member incarnation_of(const struct topo_group_member *m)
 {
     return (struct topo_member){.node = m->node, .incarnation = m->incarnation};
 }
@@ -435,7 +435,7 @@ enum rc topology__apply_ISR_SHRINK(struct change *c, const void *body)
     if (!b->by_leader && !is_by_primary(c, g, b->by)) return RC_OK;
     if (!all_in_isr(c, g, b->out, b->out_count)) return RC_OK;
     const struct topo_group_member *primary = topology__member(g, g->primary);
-    if (is_named(b->out, b->out_count, life_of(primary)))
+    if (is_named(b->out, b->out_count, incarnation_of(primary)))
         return topology__refuse(c, "the primary of group %s cannot leave its in-sync set",
                                 topo_id_hex(g->id).text);
     uint32_t left = topo_group_isr(g) - b->out_count;
@@ -547,7 +547,8 @@ static void settle_isr(struct topo_group *g, struct topo_group_member *m,
     for (uint32_t i = 0; i < g->members_count; i++) {
         struct topo_group_member *other = &g->members[i];
         if (other == m) continue;
-        if (alone || is_named(b->drop, b->drop_count, life_of(other))) leave_isr(g, other, left);
+        if (alone || is_named(b->drop, b->drop_count, incarnation_of(other)))
+            leave_isr(g, other, left);
         if (b->cause == TOPO_RECOVER) {
             other->standing = TOPO_OUTSIDE;
             other->incarnation = 0;

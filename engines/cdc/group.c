@@ -114,7 +114,7 @@ static bool decode(struct bytes rest)
 }
 
 /* A tick, and the state as a checkpoint says it, are: the tick, the hash slots, and the state if it has changed. */
-enum rc cdc_group_apply(const struct engine_unit *u)
+enum rc cdc_group_apply(const struct engine_record *u)
 {
     if (u->argc == 0) return RC_OK;
     if (u->argc != 3 || u->args[0].len != sizeof cdc_group.last) return RC_CORRUPT;
@@ -135,13 +135,13 @@ void cdc_group_restate(engine_put *put, void *to)
     const struct bytes args[] = {bytes_view(&last, sizeof last), BYTES_LIT(""), buf_bytes(&state)};
     if (state.len > 0)
         put(to,
-            &(struct engine_unit){
+            &(struct engine_record){
                 .kind = CDC_STATE, .slot = ENGINE_SLOT_ALL, .args = args, .argc = COUNT_OF(args)});
     buf_free(&state);
 }
 
 void cdc_mark_move(struct shard *s, uint16_t slot, bool begins)
 {
-    cdc_log_unit(
-        s, &(struct engine_unit){.kind = begins ? CDC_MOVE_BEGINS : CDC_MOVE_ENDS, .slot = slot});
+    cdc_log_record(
+        s, &(struct engine_record){.kind = begins ? CDC_MOVE_BEGINS : CDC_MOVE_ENDS, .slot = slot});
 }

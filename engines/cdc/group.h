@@ -13,7 +13,7 @@
 
 struct shard;
 
-enum { /* kinds of units beside CDC_IMAGE; docs/internals/formats/cdc.md */
+enum { /* kinds of WAL records beside CDC_IMAGE; docs/internals/formats/cdc.md */
        CDC_TICK = 2,
        CDC_STATE = 3,
        CDC_MOVE_BEGINS = 4,
@@ -68,7 +68,7 @@ void cdc_group_end_term(void); /* that of the last tick */
 void cdc_group_encode(struct buf *out);
 
 /* ---- on the shard */
-void cdc_log_unit(struct shard *s, const struct engine_unit *u);
+void cdc_log_record(struct shard *s, const struct engine_record *u);
 /* Inside a group of the log: the effects on this hash slot between the two calls only move it between groups. */
 static inline bool cdc_marks_moves(void)
 {
@@ -77,7 +77,7 @@ static inline bool cdc_marks_moves(void)
 void cdc_mark_move(struct shard *s, uint16_t slot, bool begins);
 
 /* ---- for the engine's table. One shard speaks for the node. */
-MUST_CHECK enum rc cdc_group_apply(const struct engine_unit *u);
+MUST_CHECK enum rc cdc_group_apply(const struct engine_record *u);
 void cdc_group_restate(engine_put *put, void *to);
 
 #endif

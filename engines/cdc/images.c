@@ -140,8 +140,8 @@ static void log_image(struct journal *j, struct journal_head head, struct bytes 
     journal_append(j, &head, &json, 1);
 }
 
-static void on_unit(struct shard_tap *t, const struct journal_head *head, bool joined,
-                    const struct bytes *args, uint32_t argc)
+static void on_record(struct shard_tap *t, const struct journal_head *head, bool joined,
+                      const struct bytes *args, uint32_t argc)
 {
     struct images *all = container_of(t, struct images, tap);
     (void)joined;
@@ -172,7 +172,7 @@ void cdc_images_switch(struct shard *s, bool on)
 static struct engine_state *open_state(struct engine_host *host)
 {
     struct images *all = mem_alloc(MEM_ENGINE, sizeof *all);
-    *all = (struct images){.tap.unit = on_unit, .host = host};
+    *all = (struct images){.tap.record = on_record, .host = host};
     for (uint32_t i = 0; i < OPEN_KEYS; i++)
         all->open[i].key.tag = all->open[i].json.tag = MEM_ENGINE;
     return (void *)all;
@@ -188,7 +188,7 @@ static void close_state(struct engine_state *e)
     mem_free(MEM_ENGINE, all, sizeof *all);
 }
 
-void cdc_log_unit(struct shard *s, const struct engine_unit *u)
+void cdc_log_record(struct shard *s, const struct engine_record *u)
 {
     const struct images *all = (void *)engine_state_on(s, &cdc_engine);
     bool has_room =
@@ -203,7 +203,7 @@ static bool speaks_for_node(const struct engine_state *e)
 }
 
 /* Images and marks of moves are for readers of the log: replay passes over them, and a checkpoint needs none. */
-static enum rc apply(struct engine_state *e, const struct engine_unit *u)
+static enum rc apply(struct engine_state *e, const struct engine_record *u)
 {
     if (u->kind == CDC_TICK || u->kind == CDC_STATE)
         return speaks_for_node(e) && u->log == 0 ? cdc_group_apply(u) : RC_OK;
@@ -223,7 +223,7 @@ static void clear(struct engine_state *e)
     const uint32_t no_terms = 0;
     const struct bytes args[] = {bytes_view(&none, sizeof none), BYTES_LIT(""),
                                  bytes_view(&no_terms, sizeof no_terms)};
-    const struct engine_unit u = {
+    const struct engine_record u = {
         .kind = CDC_STATE, .slot = ENGINE_SLOT_ALL, .args = args, .argc = COUNT_OF(args)};
     if (speaks_for_node(e) && cdc_group.any_count > 0 && cdc_group_apply(&u) == RC_OK)
         engine_log(((struct images *)(void *)e)->host, &u);

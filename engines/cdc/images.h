@@ -5,7 +5,7 @@
 #include "shard/engine.h"
 
 #define CDC_IMAGE                                                                                  \
-    1u /* kind of unit: the JSON of the key that the next effect changes; "null": there was none */
+    1u /* kind of WAL record: the JSON of the key that the next effect changes; "null": there was none */
 
 struct shard;
 extern const struct engine cdc_engine;

@@ -203,7 +203,7 @@ bool json__add_edits(struct json_call *c, struct json_order order)
 static bool prepare_key(struct json_call *c, int64_t expire_ms)
 {
     struct engine_key *k = &c->key;
-    if (!exec_reserve(c->x, 2 * (k->change.key.name.len + JSON_UNIT_BYTES) + c->effect.len) ||
+    if (!exec_reserve(c->x, 2 * (k->change.key.name.len + JSON_RECORD_BYTES) + c->effect.len) ||
         !engine_key_create(c->x, k))
         return false;
     if (!json_may_apply(c->effect.len) ||

@@ -10,7 +10,7 @@
 #include "engines/json/text.h"
 #include "shard/exec/engine_key.h"
 
-#define JSON_UNIT_BYTES 256u /* what a unit of the WAL takes at most beside its arguments */
+#define JSON_RECORD_BYTES 256u /* what a record of the WAL takes at most beside its arguments */
 #define JSON_NO_KEY "ERR could not perform this operation on a key that doesn't exist"
 
 struct json_match {

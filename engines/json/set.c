@@ -204,7 +204,7 @@ static bool check_triples(struct exec *x, struct json_parsed *parsed)
         if (!json__begin(&c, x, i + 1) || !json__parse(x, x->argv[i + 2], parsed) ||
             !json__open(&c, x->argv[i]) || !plan_set(&c, parsed, &plain))
             return false;
-        bytes += 2 * (x->argv[i].len + JSON_UNIT_BYTES) + c.effect.len;
+        bytes += 2 * (x->argv[i].len + JSON_RECORD_BYTES) + c.effect.len;
         if (c.effect.len == 0) parsed->value = NULL;
         (void)json__give_up(&c);
         if (!exec_reserve(x, bytes)) return false;

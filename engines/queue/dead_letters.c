@@ -7,7 +7,7 @@
 #include "shard/exec/log_stream.h"
 
 #define SUFFIX "::mq:dlq"
-#define MOVE_LOG_SLACK 512u /* heads of two units, ids, small effects */
+#define MOVE_LOG_SLACK 512u /* heads of two WAL records, ids, small effects */
 
 static bool has_hash_tag(struct bytes key)
 {

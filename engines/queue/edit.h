@@ -1,5 +1,5 @@
 /* engines/queue/edit.h: what the commands share. A command opens its queue, applies effects one by one, and closes it, which
- * logs them as one unit. */
+ * logs them as one WAL record. */
 #ifndef MOON_QUEUE_EDIT_H
 #define MOON_QUEUE_EDIT_H
 

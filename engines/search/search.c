@@ -1,7 +1,7 @@
 /* engines/search/search.c: the engine: what the shard tells of its keys goes into the indexes that cover them. */
 #include "engines/search/search.h"
 #include "engines/engines.h"
-#include "engines/search/units.h"
+#include "engines/search/records.h"
 
 #include "engines/search/index/past.h"
 #include "engines/search/query/plan.h"

@@ -71,7 +71,7 @@ struct index *catalog_look(const struct engine_state *e, uint8_t db, struct byte
 /* Without documents, which are to be read again. */
 void catalog_restart(struct engine_state *e, struct index **link);
 void catalog_free(struct engine_state *e);
-enum rc catalog_apply(struct engine_state *e, const struct engine_unit *u);
+enum rc catalog_apply(struct engine_state *e, const struct engine_record *u);
 void catalog_clear(struct engine_state *e);
 void catalog_restate(const struct engine_state *e, engine_put *put, void *to);
 
@@ -96,7 +96,7 @@ bool dict_has(const struct dictionary *d, struct bytes word);
 
 void graphs_freeze(struct engine_state *e, bool on);
 bool graphs_save(struct engine_state *e, engine_put *put, void *to);
-void graphs_apply(struct engine_state *e, const struct engine_unit *u);
+void graphs_apply(struct engine_state *e, const struct engine_record *u);
 void graphs_work(struct engine_state *e);   /* before the indexes work */
 void graphs_forget(struct engine_state *e); /* the saved links that have come in */
 void graphs_close(struct engine_state *e);

@@ -55,9 +55,9 @@ struct history {
     int64_t watched_ms; /* temporal_watch_past() */
     uint64_t late_entries;
     int64_t pass_us;
-    size_t pass_bytes;     /* logged in the pass of that time */
-    struct shard *sandbox; /* where values are rebuilt */
-    struct chain **sweep;  /* where garbage collection goes on; NULL: it rests */
+    size_t iteration_bytes; /* logged in the pass of that time */
+    struct shard *sandbox;  /* where values are rebuilt */
+    struct chain **sweep;   /* where garbage collection goes on; NULL: it rests */
     struct timer sweep_timer;
     struct history_save { /* nothing is freed while it is on */
         bool on;
@@ -92,12 +92,12 @@ static inline int64_t slot_horizon(const struct history *h, uint16_t slot)
 }
 
 /* ---- temporal.c */
-enum rc history_apply_to_chain(struct history *h, const struct engine_unit *u);
+enum rc history_apply_to_chain(struct history *h, const struct engine_record *u);
 void history_forget(struct history *h, const struct db_key *key); /* its chain; logged */
 struct history *history_of(const struct shard *s); /* NULL in a node without this engine */
 bool history_may_log(const struct history *h);
 int64_t history_now_ms(const struct history *h);
-void history_log(void *history, const struct engine_unit *u); /* an engine_put */
+void history_log(void *history, const struct engine_record *u); /* an engine_put */
 void history_put_entry(const struct db_key *key, const struct entry *e, engine_put *put, void *to);
 
 /* ---- chain.c */
@@ -116,7 +116,7 @@ void chain_free_some(struct history *h, struct chain **link);
 struct rule **rules_find(struct history *h, const struct rule *like);
 void rules_set(struct history *h, const struct rule *like);
 void rules_set_logged(struct history *h, const struct rule *like);
-MUST_CHECK bool rule_decode(const struct engine_unit *u, struct rule *r);
+MUST_CHECK bool rule_decode(const struct engine_record *u, struct rule *r);
 void rules_change(struct exec *x, struct rule like); /* with the horizon of a command */
 void rules_free(struct history *h);
 void rules_advance(struct history *h); /* moves horizons with the clock */

@@ -27,7 +27,7 @@ void slot_horizon_put(const struct history *h, uint16_t slot, engine_put *put, v
 {
     char text[NUM_I64_TEXT_MAX];
     struct bytes ms = bytes_view(text, num_format_i64(text, h->slots->ms[slot]));
-    put(to, &(struct engine_unit){.kind = TEMPORAL_SLOT, .slot = slot, .args = &ms, .argc = 1});
+    put(to, &(struct engine_record){.kind = TEMPORAL_SLOT, .slot = slot, .args = &ms, .argc = 1});
 }
 
 void slot_horizons_log(struct history *h)
@@ -111,7 +111,7 @@ static void import_rule(struct history *h, const struct rule *theirs)
     (*rules_find(h, theirs))->source_has_it = same;
 }
 
-enum rc temporal_import(struct shard *s, const struct engine_unit *u)
+enum rc temporal_import(struct shard *s, const struct engine_record *u)
 {
     struct history *h = history_of(s);
     struct rule rule;
@@ -153,7 +153,7 @@ bool temporal_set_horizon(struct exec *x, struct bytes prefix, struct bytes inde
     return true;
 }
 
-bool temporal_may_append(const struct shard *s, const struct engine_unit *u)
+bool temporal_may_append(const struct shard *s, const struct engine_record *u)
 {
     struct db_key key = db_key(u->db, u->args[0]);
     const struct chain *c = chain_find(history_of(s), &key);

@@ -44,12 +44,12 @@ static bool run_entry(struct rebuild *r, const struct entry *e)
     do
         buf_add(&r->args, &arg, sizeof arg);
     while (entry_next_arg(e, &at, &arg));
-    const struct journal_unit u = {.args = (const void *)r->args.data,
-                                   .argc = (uint32_t)(r->args.len / sizeof arg),
-                                   .opcode = e->opcode,
-                                   .slot = r->key.slot,
-                                   .logs = 1};
-    return shard_run_unit(r->sandbox, u);
+    const struct journal_record u = {.args = (const void *)r->args.data,
+                                     .argc = (uint32_t)(r->args.len / sizeof arg),
+                                     .opcode = e->opcode,
+                                     .slot = r->key.slot,
+                                     .logs = 1};
+    return shard_run_record(r->sandbox, u);
 }
 
 /* Puts a value, or none, into the sandbox. Returns the one that is left over. */

@@ -89,7 +89,7 @@ static void record_value(struct recording *r, const struct record *value)
 {
     struct value_pieces at = {.begun = false};
     uint64_t serial = r->history->serial;
-    r->pieces.unit = add_piece;
+    r->pieces.record = add_piece;
     r->has_base = is_absent(r->chain);
     if (value == NULL && !r->has_base) recording_add(r, OP_DEL, NULL, 0);
     while (value != NULL &&

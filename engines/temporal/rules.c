@@ -124,11 +124,11 @@ static void put_rule(const struct rule *r, int64_t horizon_ms, engine_put *put, 
     const struct bytes args[] = {
         r->prefix, bytes_view(retain, num_format_i64(retain, r->retain_ms)),
         bytes_view(horizon, num_format_i64(horizon, horizon_ms)), r->index};
-    put(to, &(struct engine_unit){.kind = TEMPORAL_RULE,
-                                  .slot = ENGINE_SLOT_ALL,
-                                  .db = r->db,
-                                  .args = args,
-                                  .argc = r->index.data != NULL ? 4 : 3});
+    put(to, &(struct engine_record){.kind = TEMPORAL_RULE,
+                                    .slot = ENGINE_SLOT_ALL,
+                                    .db = r->db,
+                                    .args = args,
+                                    .argc = r->index.data != NULL ? 4 : 3});
 }
 
 /* A dump holds the rules of one shard, and others may have collected further than that one. */
@@ -138,7 +138,7 @@ void rules_restate(const struct history *h, engine_put *put, void *to)
         put_rule(r, horizon_at(r, history_now_ms(h)), put, to);
 }
 
-bool rule_decode(const struct engine_unit *u, struct rule *r)
+bool rule_decode(const struct engine_record *u, struct rule *r)
 {
     if (u->argc < 3) return false;
     *r = (struct rule){.db = u->db, .prefix = u->args[0]};

@@ -1,4 +1,4 @@
-/* The engine: its life, its units in logs and snapshots, INFO. */
+/* The engine: its life, its WAL records in logs and snapshots, INFO. */
 #include "engines/temporal/history_priv.h"
 
 #include "engines/engines.h"
@@ -45,39 +45,39 @@ int64_t temporal_now_ms(const struct shard *s)
     return history_now_ms(history_of(s));
 }
 
-/* ---- units */
+/* ---- WAL records */
 
-void history_log(void *history, const struct engine_unit *u)
+void history_log(void *history, const struct engine_record *u)
 {
     struct history *h = history;
     struct shard *s = h->shard;
-    if (h->pass_us != s->reactor.wall_us) h->pass_bytes = 0;
+    if (h->pass_us != s->reactor.wall_us) h->iteration_bytes = 0;
     h->pass_us = s->reactor.wall_us;
     for (uint32_t i = 0; i < u->argc; i++)
-        h->pass_bytes += u->args[i].len;
+        h->iteration_bytes += u->args[i].len;
     /* Images may not fit into the segments that are ready. As for a large value, replies then wait until they are written. */
-    if (h->pass_bytes > SEGMENT_BYTES / 4 && s->journal != NULL && !s->gated)
-        shard_set_gated(s, true);
+    if (h->iteration_bytes > SEGMENT_BYTES / 4 && s->journal != NULL && !s->awaits_commit)
+        shard_set_awaits_commit(s, true);
     engine_log(h->host, u);
 }
 
 void history_put_entry(const struct db_key *key, const struct entry *e, engine_put *put, void *to)
 {
     const struct bytes args[] = {key->name, entry_encoded(e)};
-    put(to, &(struct engine_unit){
+    put(to, &(struct engine_record){
                 .kind = TEMPORAL_ENTRY, .slot = key->slot, .db = key->db, .args = args, .argc = 2});
 }
 
 void history_forget(struct history *h, const struct db_key *key)
 {
-    const struct engine_unit u = {
+    const struct engine_record u = {
         .kind = TEMPORAL_FORGET, .slot = key->slot, .db = key->db, .args = &key->name, .argc = 1};
     history_log(h, &u);
     chain_forget(h, chain_find(h, key));
 }
 
 /* After a change of the number of shards, logs are replayed in turn: each clears only its own slots. */
-static void forget_all(struct history *h, const struct engine_unit *u)
+static void forget_all(struct history *h, const struct engine_record *u)
 {
     rules_free(h);
     for (struct chain *c = h->chains; c != NULL; c = c->next)
@@ -88,7 +88,7 @@ static void forget_all(struct history *h, const struct engine_unit *u)
     history_collect_now(h);
 }
 
-enum rc history_apply_to_chain(struct history *h, const struct engine_unit *u)
+enum rc history_apply_to_chain(struct history *h, const struct engine_record *u)
 {
     if (u->argc != (u->kind == TEMPORAL_ENTRY ? 2 : 1)) return RC_CORRUPT;
     struct db_key key = db_key(u->db, u->args[0]);
@@ -106,7 +106,7 @@ enum rc history_apply_to_chain(struct history *h, const struct engine_unit *u)
     return RC_OK;
 }
 
-static enum rc apply(struct engine_state *e, const struct engine_unit *u)
+static enum rc apply(struct engine_state *e, const struct engine_record *u)
 {
     struct history *h = history_from(e);
     struct rule rule;
@@ -132,13 +132,13 @@ static enum rc apply(struct engine_state *e, const struct engine_unit *u)
     }
 }
 
-static const struct engine_unit clear_unit = {.kind = TEMPORAL_CLEAR, .slot = ENGINE_SLOT_ALL};
+static const struct engine_record clear_record = {.kind = TEMPORAL_CLEAR, .slot = ENGINE_SLOT_ALL};
 
 static void clear(struct engine_state *e)
 {
     struct history *h = history_from(e);
-    if (h->on) history_log(h, &clear_unit);
-    forget_all(h, &clear_unit);
+    if (h->on) history_log(h, &clear_record);
+    forget_all(h, &clear_record);
 }
 
 /* ---- snapshots. Entries never change, so the history of a moment is the entries up to a serial. */
@@ -209,7 +209,7 @@ void temporal_reset(struct shard *s)
     struct history *h = history_of(s);
     if (h == NULL) return;
     h->started = false;
-    forget_all(h, &clear_unit);
+    forget_all(h, &clear_record);
 }
 
 static void close_state(struct engine_state *e)

@@ -10,12 +10,12 @@
 const char *temporal_retain_fault(struct bytes prefix, struct bytes ms, int64_t *ms_out);
 #define ERR_AS_OF "ERR AS_OF takes a Unix time in milliseconds, as TEMPORAL.SNAPSHOT_AT returns it"
 
-enum temporal_unit {                      /* docs/internals/formats/temporal.md */
-                     TEMPORAL_RULE = 1,   /* prefix, retention (0: removed), horizon [, index] */
-                     TEMPORAL_ENTRY = 2,  /* key, entry */
-                     TEMPORAL_FORGET = 3, /* key */
-                     TEMPORAL_SLOT = 4,   /* horizon of the unit's slot */
-                     TEMPORAL_CLEAR = 5,
+enum temporal_record {                      /* docs/internals/formats/temporal.md */
+                       TEMPORAL_RULE = 1,   /* prefix, retention (0: removed), horizon [, index] */
+                       TEMPORAL_ENTRY = 2,  /* key, entry */
+                       TEMPORAL_FORGET = 3, /* key */
+                       TEMPORAL_SLOT = 4,   /* horizon of the WAL record's slot */
+                       TEMPORAL_CLEAR = 5,
 };
 
 struct shard;
@@ -47,8 +47,8 @@ void temporal_follow_slots(struct shard *s,
                            const void *ctx);
 /* Around changes that only copy or drop the keys of another owner: they are not recorded. */
 void temporal_pause(struct shard *s, bool on);
-/* A unit of the source's temporal engine: a rule, or one about a slot of this shard. */
-MUST_CHECK enum rc temporal_import(struct shard *s, const struct engine_unit *u);
+/* A WAL record of the source's temporal engine: a rule, or one about a slot of this shard. */
+MUST_CHECK enum rc temporal_import(struct shard *s, const struct engine_record *u);
 /* Drops some history of these slots. True: call again. */
 bool temporal_purge_step(struct shard *s, const bool *slots);
 
@@ -58,7 +58,7 @@ bool temporal_purge_step(struct shard *s, const bool *slots);
 MUST_CHECK bool temporal_set_horizon(struct exec *x, struct bytes prefix, struct bytes index,
                                      int64_t horizon_ms);
 /* Is this well-formed TEMPORAL_ENTRY no older than the last entry of its key? */
-bool temporal_may_append(const struct shard *s, const struct engine_unit *u);
+bool temporal_may_append(const struct shard *s, const struct engine_record *u);
 
 /* ---- for other engines */
 

@@ -221,7 +221,7 @@ static const char *create_with_rules(struct exec *x, const struct options *o)
     return error != NULL ? error : defaults_add_rules(x, x->argv[1], o->labels);
 }
 
-/* Makes the series if it is missing. Then, and with rules, several units are logged, which belong together. */
+/* Makes the series if it is missing. Then, and with rules, several WAL records are logged, which belong together. */
 static void add_to_first_key(struct exec *x, const struct series *s, const struct options *o,
                              struct sample sample, const char *event)
 {

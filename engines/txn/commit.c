@@ -44,22 +44,22 @@ void draft_growth(const struct draft *d, int64_t *keys_out, int64_t *bytes_out)
     }
 }
 
-static bool apply_unit(struct shard *s, const struct db_key *key, uint32_t opcode,
-                       const struct bytes *args, uint32_t argc)
+static bool apply_record(struct shard *s, const struct db_key *key, uint32_t opcode,
+                         const struct bytes *args, uint32_t argc)
 {
-    struct journal_unit unit = {.args = args,
-                                .argc = argc,
-                                .opcode = opcode,
-                                .slot = key->slot,
-                                .db = key->db,
-                                .log = (uint16_t)s->index,
-                                .logs = (uint16_t)s->count};
-    return shard_apply_admitted(s, unit);
+    struct journal_record record = {.args = args,
+                                    .argc = argc,
+                                    .opcode = opcode,
+                                    .slot = key->slot,
+                                    .db = key->db,
+                                    .log = (uint16_t)s->index,
+                                    .logs = (uint16_t)s->count};
+    return shard_apply_admitted(s, record);
 }
 
 bool draft__apply(struct shard *s, const struct saved_args *effect)
 {
-    return apply_unit(s, &effect->key->key, effect->opcode, effect->argv, effect->argc);
+    return apply_record(s, &effect->key->key, effect->opcode, effect->argv, effect->argc);
 }
 
 /* Subscribers hear the events of the commands, not those of their effects. */
@@ -102,7 +102,7 @@ static bool apply_overlay(const struct overlay *o)
     /* Effects know no time: they would build on an expired value that is still stored. */
     for (const struct txn_key *k = o->keys; k != NULL; k = k->next)
         if (k->written && k->was_absent && db_peek(s->ks, &k->key) != NULL)
-            ok &= apply_unit(s, &k->key, OP_DEL, &k->key.name, 1);
+            ok &= apply_record(s, &k->key, OP_DEL, &k->key.name, 1);
     for (const struct saved_args *e = o->effects.first; e != NULL; e = e->next)
         ok &= draft__apply(s, e);
     s->events = events;

@@ -8,7 +8,7 @@
 
 /* A value of up to this size is copied whole when it is first named: a few µs, and reads of it repeat. */
 #define SMALL_BYTES 8192u
-#define UNIT_OVERHEAD_BYTES 64u
+#define RECORD_OVERHEAD_BYTES 64u
 
 struct sandbox {
     struct shard shard;
@@ -48,7 +48,7 @@ static void keep_effect(struct shard_tap *tap, const struct journal_head *head, 
     struct saved_args *effect = draft__save(b->draft, &k->overlay->effects, args, argc);
     effect->key = k;
     effect->opcode = head->opcode;
-    k->overlay->log_bytes += effect->bytes + k->key.name.len + UNIT_OVERHEAD_BYTES;
+    k->overlay->log_bytes += effect->bytes + k->key.name.len + RECORD_OVERHEAD_BYTES;
     b->draft->written |= UINT64_C(1) << b->shard.index;
 }
 
@@ -87,7 +87,7 @@ static struct sandbox *sandbox_new(struct shard *origin)
     struct sandbox *b = mem_zalloc(MEM_EXEC, sizeof *b);
     struct shard *s = &b->shard;
     links_txn_has = has_mounted;
-    b->tap.unit = keep_effect;
+    b->tap.record = keep_effect;
     b->shared.key_holds = 1; /* as on a replica, reads change nothing: they may see stored values */
     s->origin = origin;
     s->shared = &b->shared;
@@ -129,7 +129,7 @@ static struct shard *enter(struct draft *d, struct shard *origin)
     b->shared.script_ms_max = origin->shared->script_ms_max;
     b->shard.events = origin->events;
     b->shard.reactor.wall_us = origin->run.now_ms * 1000;
-    shard_pass_begin(&b->shard);
+    shard_begin_iteration(&b->shard);
     return &b->shard;
 }
 

@@ -1,8 +1,8 @@
-/* The workspaces of one shard. A change is a unit in the log of every shard, all in one transaction. */
+/* The workspaces of one shard. A change is a record in the WAL of every shard, all in one transaction. */
 #include <pthread.h>
 
 #include "engines/engines.h"
-#include "engines/workspace/units.h"
+#include "engines/workspace/records.h"
 #include "engines/workspace/workspace_priv.h"
 #include "shard/base/budget.h"
 #include "shard/exec/engines.h"
@@ -157,7 +157,7 @@ bool workspaces_sweep(const struct shard *s)
     return e->has_inactive;
 }
 
-/* ---- units */
+/* ---- WAL records */
 
 static void start_counting(struct engine_state *e)
 {
@@ -178,12 +178,12 @@ static void define(struct engine_state *e, const struct workspace_definition *de
     start_counting(e);
 }
 
-static uint32_t unit_of(enum workspace_state state)
+static uint32_t record_of(enum workspace_state state)
 {
-    return state == WORKSPACE_ACTIVE ? WORKSPACE_UNIT_DEFINE : WORKSPACE_UNIT_DROP;
+    return state == WORKSPACE_ACTIVE ? WORKSPACE_RECORD_DEFINE : WORKSPACE_RECORD_DROP;
 }
 
-static void log_unit(void *host, const struct engine_unit *u)
+static void log_record(void *host, const struct engine_record *u)
 {
     engine_log(host, u);
 }
@@ -192,7 +192,7 @@ void workspace_put(struct exec *x, const struct workspace_definition *def,
                    enum workspace_state state)
 {
     struct engine_state *e = engine_state_of(x, &workspace_engine);
-    workspace_write(def, unit_of(state), log_unit, e->host);
+    workspace_write(def, record_of(state), log_record, e->host);
     define(e, def, state);
 }
 
@@ -204,21 +204,21 @@ static void undefine_all(struct engine_state *e)
     e->has_inactive = true;
 }
 
-static enum rc apply(struct engine_state *e, const struct engine_unit *u)
+static enum rc apply(struct engine_state *e, const struct engine_record *u)
 {
     struct workspace_definition def;
     switch (u->kind) {
-    case WORKSPACE_UNIT_DEFINE:
-    case WORKSPACE_UNIT_DROP:
+    case WORKSPACE_RECORD_DEFINE:
+    case WORKSPACE_RECORD_DROP:
         if (workspace_parse(u->args, u->argc, &def) != NULL || def.scope.len == 0)
             return RC_CORRUPT;
-        define(e, &def, u->kind == WORKSPACE_UNIT_DEFINE ? WORKSPACE_ACTIVE : WORKSPACE_DROPPED);
+        define(e, &def, u->kind == WORKSPACE_RECORD_DEFINE ? WORKSPACE_ACTIVE : WORKSPACE_DROPPED);
         return RC_OK;
-    case WORKSPACE_UNIT_COUNT:
+    case WORKSPACE_RECORD_COUNT:
         if (!e->counts) workspace__count_all(e);
         start_counting(e);
         return RC_OK;
-    case WORKSPACE_UNIT_CLEAR:
+    case WORKSPACE_RECORD_CLEAR:
         undefine_all(e);
         return RC_OK;
     default:
@@ -233,8 +233,9 @@ static void restate(const struct engine_state *e, engine_put *put, void *to)
         bool purging = ws->state == WORKSPACE_DROPPED && ws->totals->keys > 0;
         if (ws->state != WORKSPACE_ACTIVE && !purging) continue;
         if (told++ == 0)
-            put(to, &(struct engine_unit){.kind = WORKSPACE_UNIT_COUNT, .slot = ENGINE_SLOT_ALL});
-        workspace_write(&ws->def, unit_of(ws->state), put, to);
+            put(to,
+                &(struct engine_record){.kind = WORKSPACE_RECORD_COUNT, .slot = ENGINE_SLOT_ALL});
+        workspace_write(&ws->def, record_of(ws->state), put, to);
     }
 }
 
@@ -242,7 +243,7 @@ static void clear(struct engine_state *e)
 {
     if (!e->counts) return;
     engine_log(e->host,
-               &(struct engine_unit){.kind = WORKSPACE_UNIT_CLEAR, .slot = ENGINE_SLOT_ALL});
+               &(struct engine_record){.kind = WORKSPACE_RECORD_CLEAR, .slot = ENGINE_SLOT_ALL});
     undefine_all(e);
 }
 

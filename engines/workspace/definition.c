@@ -1,5 +1,5 @@
 /* name [TAGGED | SPREAD] [TOKEN token | HASH hash] [KEYS n] [BYTES n] [OPS n] [ID id] */
-#include "engines/workspace/units.h"
+#include "engines/workspace/records.h"
 #include "engines/workspace/workspace_priv.h"
 #include "shard/base/num.h"
 
@@ -112,9 +112,9 @@ void workspace_write(const struct workspace_definition *def, uint32_t kind, engi
                      void *to)
 {
     char id[SCOPE_ID_TEXT], numbers[QUOTAS][NUM_I64_TEXT_MAX];
-    struct bytes args[WORKSPACE_UNIT_ARGS_MAX] = {bytes_view(def->name, def->name_len),
-                                                  BYTES_LIT("ID"),
-                                                  scope_id(scope_bytes(&def->scope), id)};
+    struct bytes args[WORKSPACE_RECORD_ARGS_MAX] = {bytes_view(def->name, def->name_len),
+                                                    BYTES_LIT("ID"),
+                                                    scope_id(scope_bytes(&def->scope), id)};
     uint32_t argc = 3;
     for (uint32_t i = 0; i < QUOTAS; i++) {
         args[argc++] = bytes_of(quota_words[i]);
@@ -125,5 +125,5 @@ void workspace_write(const struct workspace_definition *def, uint32_t kind, engi
         args[argc++] = bytes_view(def->token_hash, SHA256_TEXT);
     }
     put(to,
-        &(struct engine_unit){.kind = kind, .slot = ENGINE_SLOT_ALL, .args = args, .argc = argc});
+        &(struct engine_record){.kind = kind, .slot = ENGINE_SLOT_ALL, .args = args, .argc = argc});
 }

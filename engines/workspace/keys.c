@@ -5,8 +5,8 @@
 #include "shard/exec/engines.h"
 #include "shard/exec/shard.h"
 
-#define DEL_UNIT_BYTES 48u /* in the log, beside the key */
-#define SLICE_BUCKETS 256u /* of a flush: about 1,000 keys */
+#define DEL_RECORD_BYTES 48u /* in the log, beside the key */
+#define SLICE_BUCKETS 256u   /* of a flush: about 1,000 keys */
 
 struct walk {
     struct exec *x;
@@ -111,7 +111,7 @@ static void doom(struct walk *w, const struct record *r)
     name.data = memcpy(arena_alloc(w->x->scratch, name.len), name.data, name.len);
     struct db_key key = db_key(w->db, name);
     buf_add(&w->doomed, &key, sizeof key);
-    w->log_bytes += name.len + DEL_UNIT_BYTES;
+    w->log_bytes += name.len + DEL_RECORD_BYTES;
 }
 
 static void delete_doomed(const struct walk *w)

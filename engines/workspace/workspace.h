@@ -58,7 +58,7 @@ struct workspace { /* on one shard */
     uint32_t empty_s; /* not active and without keys for so long */
     uint64_t purge_cursor;
     uint64_t pass; /* of the event loop, in which it ran so many commands */
-    uint32_t pass_commands;
+    uint32_t iteration_commands;
     struct flush_position {
         uint32_t flush, db; /* of totals->flushes */
         uint64_t cursor;
@@ -84,7 +84,7 @@ const char *workspace_parse(const struct bytes *argv, uint32_t argc,
 /* The pairs of WS QUOTA. */
 const char *workspace_parse_quotas(const struct bytes *argv, uint32_t argc,
                                    struct workspace_definition *def);
-/* Says it as a unit of that kind, whose arguments are those of WS CREATE. */
+/* Says it as a WAL record of that kind, whose arguments are those of WS CREATE. */
 void workspace_write(const struct workspace_definition *def, uint32_t kind, engine_put *put,
                      void *to);
 bool workspace_token_fits(const struct workspace_definition *def, struct bytes token);

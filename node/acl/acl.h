@@ -116,10 +116,10 @@ struct acl_opts {
 };
 extern struct acl_opts acl_opts;
 
-/* Stores the words after "user" of a configuration line. acl_judge_lines() validates them once
+/* Stores the words after "user" of a configuration line. acl_validate_lines() validates them once
  * all settings are known. */
 void acl_take_line(const struct bytes *words, int n, const char *where);
-void acl_judge_lines(struct buf *reasons);
+void acl_validate_lines(struct buf *reasons);
 /* Loads the users, from the data directory and before the workers start. On false it has logged
  * the reason. */
 bool acl_start(void);

@@ -47,7 +47,7 @@ struct listening {
     bool by_pattern, unduly;
 };
 
-static void judge_channel(void *ctx, struct bytes name)
+static void check_channel(void *ctx, struct bytes name)
 {
     struct listening *l = ctx;
     l->unduly |= !acl_may_channel(l->user, name, l->by_pattern);
@@ -57,10 +57,10 @@ static void judge_channel(void *ctx, struct bytes name)
 static bool listens_unduly(const struct conn *c)
 {
     struct listening l = {.user = c->session.user};
-    channel_each_of(c, CHANNEL_PLAIN, judge_channel, &l);
-    channel_each_of(c, CHANNEL_SHARD, judge_channel, &l);
+    channel_each_of(c, CHANNEL_PLAIN, check_channel, &l);
+    channel_each_of(c, CHANNEL_SHARD, check_channel, &l);
     l.by_pattern = true;
-    channel_each_of(c, CHANNEL_PATTERN, judge_channel, &l);
+    channel_each_of(c, CHANNEL_PATTERN, check_channel, &l);
     return l.unduly;
 }
 

@@ -106,7 +106,7 @@ void acl_take_line(const struct bytes *words, int n, const char *where)
 }
 
 /* Parses one configuration line. `words` is scratch space for WORDS_MAX elements. */
-static void judge_line(const struct buf *line, struct bytes *words, struct buf *why)
+static void check_line(const struct buf *line, struct bytes *words, struct buf *why)
 {
     const struct acl_item *i;
     uint32_t n = 0;
@@ -120,7 +120,7 @@ static void judge_line(const struct buf *line, struct bytes *words, struct buf *
         (void)take_user(&lines, words + 1, n - 1, "rule", why);
 }
 
-void acl_judge_lines(struct buf *reasons)
+void acl_validate_lines(struct buf *reasons)
 {
     struct buf why;
     struct bytes *words = mem_alloc(MEM_NODE, WORDS_MAX * sizeof *words);
@@ -129,7 +129,7 @@ void acl_judge_lines(struct buf *reasons)
     for (uint32_t i = 0; i < taken_count; i++) {
         size_t at = 0;
         why.len = 0;
-        judge_line(&taken[i], words, &why);
+        check_line(&taken[i], words, &why);
         buf_add_byte(&why, 0);
         if (why.len > 1)
             config__add_reason(reasons, (const char *)list__next(&taken[i], &at)->text, "%s",

@@ -404,7 +404,7 @@ static void reset_part(struct worker *w, void *arg, struct buf *out)
     (void)arg;
     (void)out;
     shard_reset_stats(&w->shard);
-    stat_clear(&w->shard.reactor.pass_cpu);
+    stat_clear(&w->shard.reactor.iteration_cpu);
     struct ops_sample *o = &w->ops;
     o->commands = o->in_bytes = o->out_bytes = 0;
     o->at_ms = reactor_now_ms(&w->shard.reactor);

@@ -16,7 +16,7 @@ static void add_log(struct info_sums *t, const struct shard_log_stats *one)
     sum->durable_lsn += stat_get(&one->durable_lsn);
     sum->generation = stat_get(&one->generation);
     sum->frames += stat_get(&one->frames);
-    sum->units += stat_get(&one->units);
+    sum->records += stat_get(&one->records);
     sum->bytes += stat_get(&one->bytes);
     sum->syncs += stat_get(&one->syncs);
     sum->segments += stat_get(&one->segments);

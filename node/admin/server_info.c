@@ -86,10 +86,10 @@ void shards_info(struct info_writer *w, const struct info_sums *t)
     for (uint32_t i = 0; i < node.shards; i++) {
         const struct worker *s = node.workers[i];
         const struct reactor *r = &s->shard.reactor;
-        struct stat_histogram pass_cpu = {.count = 0};
+        struct stat_histogram iteration_cpu = {.count = 0};
         char name[32];
         uint64_t keys = 0;
-        stat_merge(&pass_cpu, &r->pass_cpu);
+        stat_merge(&iteration_cpu, &r->iteration_cpu);
         for (uint32_t db = 0; db < config.databases; db++)
             keys += db_count(s->shard.ks, (uint8_t)db);
         (void)snprintf(name, sizeof name, "shard%u", i);
@@ -108,11 +108,12 @@ void shards_info(struct info_writer *w, const struct info_sums *t)
             (unsigned long long)stat_get(&s->borrows), (unsigned long long)stat_get(&s->refused),
             (unsigned long long)stat_get(&s->txn.gathers),
             (unsigned long long)stat_get(&s->txn.redone),
-            (double)stat_percentile(&pass_cpu, 99) / 1000, (double)pass_cpu.max_ns / 1000,
-            (double)stat_percentile(&pass_cpu, 99.9) / 1000, (unsigned long long)pass_cpu.count,
-            count_of(&s->hold.commands), usec_of(&s->hold.extra_ticks),
-            usec_of(&s->hold.waited_ticks), count_of(&s->hold.barriers),
-            usec_of(&s->script.right_ticks), count_of(&s->script.restarts), count_of(&s->moved));
+            (double)stat_percentile(&iteration_cpu, 99) / 1000, (double)iteration_cpu.max_ns / 1000,
+            (double)stat_percentile(&iteration_cpu, 99.9) / 1000,
+            (unsigned long long)iteration_cpu.count, count_of(&s->hold.commands),
+            usec_of(&s->hold.extra_ticks), usec_of(&s->hold.waited_ticks),
+            count_of(&s->hold.barriers), usec_of(&s->script.right_ticks),
+            count_of(&s->script.restarts), count_of(&s->moved));
     }
 }
 

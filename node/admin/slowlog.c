@@ -283,7 +283,7 @@ const struct worker_part slowlog_part = {.state_bytes = sizeof(struct slowlog),
                                          .start = spans_start,
                                          .stop = spans_stop,
                                          .open = open_part,
-                                         .pass_begin = take_notes,
+                                         .iteration_begin = take_notes,
                                          .close = close_part};
 
 /* ---- Reading and resetting the logs, for SLOWLOG and COMMANDLOG */

@@ -277,7 +277,7 @@ static void on_topology(struct loop *l)
     struct agent_job job;
     wire_pool_init(&pool);
     if (agent_job_of(t, agent_last_job(t), &pool, &job) && job.version != agent.obeyed_version &&
-        topo_id_equal(job.node, ctl_me(ctl)) && job.incarnation == ctl_life(ctl)) {
+        topo_id_equal(job.node, ctl_me(ctl)) && job.incarnation == ctl_listed_incarnation(ctl)) {
         agent.obeyed_version = job.version;
         obey(l, &job);
     }

@@ -17,13 +17,13 @@ void backup_run_apply(struct exec *x)
     struct bytes *args = arena_alloc(x->scratch, (x->argc - 3) * sizeof *args);
     args[0] = x->argv[1];
     memcpy(args + 1, x->argv + 4, (x->argc - 4) * sizeof *args);
-    const struct journal_unit u = {.args = args,
-                                   .argc = x->argc - 3,
-                                   .opcode = (uint32_t)opcode,
-                                   .slot = slot_of_key(args[0]),
-                                   .db = x->key.db,
-                                   .engine = (uint8_t)engine};
-    const struct engine_unit entry = {
+    const struct journal_record u = {.args = args,
+                                     .argc = x->argc - 3,
+                                     .opcode = (uint32_t)opcode,
+                                     .slot = slot_of_key(args[0]),
+                                     .db = x->key.db,
+                                     .engine = (uint8_t)engine};
+    const struct engine_record entry = {
         .kind = u.opcode, .slot = u.slot, .db = u.db, .args = args, .argc = u.argc};
     bool of_history = engine == ENGINE_ID(temporal) && opcode == TEMPORAL_ENTRY;
     bool of_key =

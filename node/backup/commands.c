@@ -38,7 +38,7 @@ static void tell_state(struct worker *w, struct everywhere *ask, void *question)
     struct shard_state state = {.lsn = 0};
     (void)question;
     if (s->journal != NULL) {
-        shard_pass_end(s);
+        shard_end_iteration(s);
         state.lsn = journal_lsn(s->journal);
         if (journal_newest_us(s->journal) > clock_wall_us(&clock_real))
             state.ahead_us = journal_newest_us(s->journal);
@@ -46,7 +46,7 @@ static void tell_state(struct worker *w, struct everywhere *ask, void *question)
     for (uint32_t db = 0; db < DATABASES_MAX; db++)
         state.keys += db_count(s->ks, (uint8_t)db);
     buf_add(worker_answer_out(w, ask), &state, sizeof state);
-    worker_answer_gated(w, ask, state.lsn);
+    worker_answer_on_commit(w, ask, state.lsn);
 }
 
 static void reply_number(struct reply *r, const char *name, int64_t value)

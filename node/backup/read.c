@@ -242,4 +242,4 @@ const struct worker_part backup_part = {.state_bytes = sizeof(struct backup_work
                                         .go_on = go_on,
                                         .pending = has_work,
                                         .release_log = release_log};
-const struct worker_part timeline_part = {.cluster_only = true, .pass_begin = timeline_follow};
+const struct worker_part timeline_part = {.cluster_only = true, .iteration_begin = timeline_follow};

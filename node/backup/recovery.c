@@ -33,7 +33,7 @@ static bool parse_place(struct bytes text, struct journal_place *out)
     return n[0] <= JOURNAL_ANY && n[1] <= JOURNAL_ANY;
 }
 
-static uint32_t changes_of(const struct journal_unit *u)
+static uint32_t changes_of(const struct journal_record *u)
 {
     static struct cdc_changes changes = {.all.tag = MEM_JOURNAL, .image.tag = MEM_JOURNAL};
     changes.all.len = changes.count = 0;

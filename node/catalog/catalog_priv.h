@@ -71,8 +71,8 @@ void users__edit(struct plan *p, struct bytes name, const struct bytes *rules, u
 /* Plans the removal of an index, with its aliases and synonyms. */
 void indexes__remove(struct plan *p, const struct def *index);
 struct bytes synonym_member(struct bytes group, struct bytes word, struct arena *arena);
-struct engine_unit;
-struct def *tenants__def_of(const struct engine_unit *workspace);
+struct engine_record;
+struct def *tenants__def_of(const struct engine_record *workspace);
 struct library;
 struct def *functions__def_of(const struct library *l);
 /* Returns the name of a function of `library` that another library in the list also has, or

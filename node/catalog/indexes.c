@@ -2,8 +2,8 @@
  * and dictionaries, on worker 0. They give the same replies as engines/search/index, whose
  * commands later carry out the change on each primary. */
 #include "engines/search/index/past.h"
+#include "engines/search/records.h"
 #include "engines/search/text/words.h"
-#include "engines/search/units.h"
 #include "node/catalog/catalog_priv.h"
 
 /* Finds an index by its name or an alias. */

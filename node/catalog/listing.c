@@ -2,9 +2,9 @@
  * definitions, on worker 0. Every shard has all of them, so worker 0 has the engines of its own
  * shard write them out as records, as they do for a checkpoint. */
 #include "engines/engines.h"
-#include "engines/search/units.h"
+#include "engines/search/records.h"
 #include "engines/temporal/temporal.h"
-#include "engines/workspace/units.h"
+#include "engines/workspace/records.h"
 #include "node/catalog/catalog_priv.h"
 #include "shard/exec/engines.h"
 #include "shard/script/library.h"
@@ -49,24 +49,25 @@ static void add_words(struct listing *l, enum def_kind kind, const struct bytes 
     defs_add(l->out, def_new(def_key(kind, words[0]), words, count));
 }
 
-static void add_search_unit(struct listing *l, uint32_t kind, const struct bytes *v, uint32_t count)
+static void add_search_record(struct listing *l, uint32_t kind, const struct bytes *v,
+                              uint32_t count)
 {
-    if (kind == UNIT_DEFINE) add_words(l, DEF_INDEX, v, count);
-    if (kind == UNIT_ALIAS) add_words(l, DEF_ALIAS, v, count);
-    for (uint32_t i = 1; kind == UNIT_WORDS && i < count; i++)
+    if (kind == RECORD_DEFINE) add_words(l, DEF_INDEX, v, count);
+    if (kind == RECORD_ALIAS) add_words(l, DEF_ALIAS, v, count);
+    for (uint32_t i = 1; kind == RECORD_WORDS && i < count; i++)
         add_member(l, DEF_WORDS, v[0], keep(l, v[i]));
-    for (uint32_t i = 2; kind == UNIT_SYNONYMS && i < count; i++)
+    for (uint32_t i = 2; kind == RECORD_SYNONYMS && i < count; i++)
         add_member(l, DEF_SYNONYMS, v[0], synonym_member(v[1], v[i], l->arena));
 }
 
-static void add_unit(void *listing, uint8_t engine, const struct engine_unit *u)
+static void add_record(void *listing, uint8_t engine, const struct engine_record *u)
 {
     struct listing *l = listing;
     /* A definition outside database 0 dates from before cluster mode and cannot be reached now. */
     if (u->db != 0) return;
     if (engine == ENGINE_ID(search) && u->argc >= 2)
-        add_search_unit(l, u->kind, u->args + 1, u->argc - 1);
-    if (engine == ENGINE_ID(workspace) && u->kind == WORKSPACE_UNIT_DEFINE)
+        add_search_record(l, u->kind, u->args + 1, u->argc - 1);
+    if (engine == ENGINE_ID(workspace) && u->kind == WORKSPACE_RECORD_DEFINE)
         defs_add(l->out, tenants__def_of(u));
     /* A rule with a fourth argument belongs to an index and is created with it. */
     if (engine == ENGINE_ID(temporal) && u->kind == TEMPORAL_RULE && u->argc == 3)
@@ -82,7 +83,7 @@ void listing__add(const struct shard *s, struct defs *out)
 {
     struct listing l = {.out = out, .arena = &worker_self()->args, .members.tag = MEM_CLUSTER};
     struct arena_mark mark = arena_mark(l.arena);
-    engines_restate(s, add_unit, &l);
+    engines_restate(s, add_record, &l);
     end_set(&l);
     buf_free(&l.members);
     arena_rewind(l.arena, mark);

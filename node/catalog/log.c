@@ -56,7 +56,7 @@ static void copy_items(const struct topology *t, const struct defs *old, struct 
 static void publish(struct loop *l)
 {
     const struct topology *t = ctl_topology(loop_ctl(l));
-    bool confirmed = ctl_life(loop_ctl(l)) != 0;
+    bool confirmed = ctl_listed_incarnation(loop_ctl(l)) != 0;
     bool same_cluster =
         newest != NULL && topo_cluster_equal(newest->cluster, topology_cluster_id(t));
     if (same_cluster && newest->generation == topology_generation(t) &&

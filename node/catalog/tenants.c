@@ -1,22 +1,22 @@
 /* node/catalog/tenants.c: the planners of WS CREATE, QUOTA and DROP, and of TEMPORAL.RETAIN.
  * They run on worker 0. */
 #include "engines/temporal/temporal.h"
-#include "engines/workspace/units.h"
+#include "engines/workspace/records.h"
 #include "engines/workspace/workspace.h"
 #include "node/catalog/catalog_priv.h"
 
-static void put_unit(void *plan, const struct engine_unit *u)
+static void put_record(void *plan, const struct engine_record *u)
 {
     struct def *d = tenants__def_of(u);
     plan__put(plan, DEF_WORKSPACE, d->words, d->count);
     def_release(d);
 }
 
-struct def *tenants__def_of(const struct engine_unit *u)
+struct def *tenants__def_of(const struct engine_record *u)
 {
-    struct bytes words[1 + WORKSPACE_UNIT_ARGS_MAX];
+    struct bytes words[1 + WORKSPACE_RECORD_ARGS_MAX];
     struct scope scope = {0};
-    assert(u->argc >= 3 && u->argc <= WORKSPACE_UNIT_ARGS_MAX);
+    assert(u->argc >= 3 && u->argc <= WORKSPACE_RECORD_ARGS_MAX);
     (void)scope_from_id(u->args[2], &scope);
     words[0] = scope_bytes(&scope);
     memcpy(words + 1, u->args, u->argc * sizeof *words);
@@ -32,7 +32,7 @@ void tenants__create(struct plan *p)
         reply_error(p->reply, error != NULL ? error : WORKSPACE_BAD_ID);
         return;
     }
-    workspace_write(&def, WORKSPACE_UNIT_DEFINE, put_unit, p);
+    workspace_write(&def, WORKSPACE_RECORD_DEFINE, put_record, p);
     reply_bulk(p->reply, scope_id(scope_bytes(&def.scope), id));
 }
 
@@ -59,7 +59,7 @@ void tenants__quota(struct plan *p)
         reply_error(p->reply, error);
         return;
     }
-    workspace_write(&def, WORKSPACE_UNIT_DEFINE, put_unit, p);
+    workspace_write(&def, WORKSPACE_RECORD_DEFINE, put_record, p);
     reply_ok(p->reply);
 }
 

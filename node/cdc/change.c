@@ -16,7 +16,7 @@
 
 struct adding {
     struct cdc_changes *to;
-    struct journal_unit u;
+    struct journal_record u;
     enum change_scope scope;
     struct bytes first_word;
     enum rc rc;
@@ -44,7 +44,7 @@ static size_t words_bytes(const struct bytes *words, uint32_t count)
 static void add(struct adding *a, uint8_t key_at, const struct bytes *words, uint32_t count,
                 const struct bytes *rest, uint32_t rest_count)
 {
-    const struct journal_unit *u = &a->u;
+    const struct journal_record *u = &a->u;
     struct buf *all = &a->to->all;
     size_t size = sizeof(struct cdc_change) + words_bytes(&a->first_word, 1) +
                   words_bytes(words, count) + words_bytes(rest, rest_count);
@@ -291,7 +291,7 @@ static void add_of_databases(struct adding *a)
     a->first_word = bytes_view(NULL, 0);
 }
 
-static void add_effect(struct adding *a, const struct journal_unit *u)
+static void add_effect(struct adding *a, const struct journal_record *u)
 {
     a->scope = CHANGE_FUNCTIONS;
     if (u->opcode == OP_FUNCTION_LOAD) {
@@ -310,7 +310,7 @@ static void add_effect(struct adding *a, const struct journal_unit *u)
     a->to->after_entries = u->opcode == OP_XCFGSET && bytes_is(u->args[1], "NODE");
 }
 
-static void add_own_unit(struct adding *a, const struct journal_unit *u)
+static void add_own_record(struct adding *a, const struct journal_record *u)
 {
     if (u->opcode == CDC_IMAGE) buf_add_bytes(&a->to->image, u->args[0]);
     if (u->opcode == CDC_MOVE_BEGINS || u->opcode == CDC_MOVE_ENDS)
@@ -320,12 +320,12 @@ static void add_own_unit(struct adding *a, const struct journal_unit *u)
         add(a, 0, u->args, 2, NULL, 0);
 }
 
-enum rc cdc_changes_add(struct cdc_changes *to, const struct journal_unit *u)
+enum rc cdc_changes_add(struct cdc_changes *to, const struct journal_record *u)
 {
     struct adding a = {.to = to, .u = *u, .rc = RC_OK};
     uint32_t count = to->count;
     if (u->engine == 0 && u->opcode != OP_TX) add_effect(&a, u);
-    if (u->engine == cdc_engine.id) add_own_unit(&a, u);
+    if (u->engine == cdc_engine.id) add_own_record(&a, u);
     a.scope = flow_marks_copying(u) ? CHANGE_COPYING : CHANGE_NOTHING;
     if (to->count == count) add(&a, 0, NULL, 0, NULL, 0);
     return a.rc;

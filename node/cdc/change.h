@@ -60,6 +60,6 @@ struct cdc_changes {
     bool after_entries; /* The previous effect held packed stream entries. */
 };
 /* Appends at least one change for the record. Fails with RC_UNSUPPORTED, RC_CORRUPT or RC_NOMEM. */
-MUST_CHECK enum rc cdc_changes_add(struct cdc_changes *to, const struct journal_unit *u);
+MUST_CHECK enum rc cdc_changes_add(struct cdc_changes *to, const struct journal_record *u);
 
 #endif

@@ -295,7 +295,7 @@ static void on_done(struct worker *w, struct cdc_job *job)
         struct buf wire = {.tag = MEM_REPLY};
         if (job == k->asked && job->error == NULL && job->rq.block_ms >= 0)
             job->error = lost_right(k, k->asked_by);
-        if (job->events > 0 && job->rq.route == CDC_OF_NODE) flow_gate_output(job->conn);
+        if (job->events > 0 && job->rq.route == CDC_OF_NODE) flow_commit_wait_output(job->conn);
         (job == k->asked ? answer : push_batch)(
             k, job, &(struct reply){.out = &wire, .proto = job->rq.view.proto});
         buf_free(&wire);
@@ -377,4 +377,4 @@ const struct worker_part cdc_part = {.state_bytes = sizeof(uint32_t),
                                      .conn_unblock = cdc_unblock,
                                      .release_log = cdc_release_log};
 const struct worker_part cdc_ticker_part = {
-    .cluster_only = true, .pass_end = ticker_pass, .pending = ticker_has_news};
+    .cluster_only = true, .iteration_end = ticker_pass, .pending = ticker_has_news};

@@ -262,9 +262,9 @@ static void run_part(struct call *c)
 
 static void repeat_effect(struct exec *x, enum opcode op, const struct bytes *args, uint32_t argc)
 {
-    struct journal_unit unit = {
+    struct journal_record record = {
         .opcode = op, .args = args, .argc = argc, .slot = slot_of_key(args[0]), .db = x->key.db};
-    if (shard_apply_admitted(x->shard, unit))
+    if (shard_apply_admitted(x->shard, record))
         reply_ok(x->reply);
     else
         exec_reply_nomem(x);

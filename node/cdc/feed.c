@@ -205,14 +205,14 @@ const struct cdc_cursor *cdc_feed_cursor(const struct cdc_feed *f)
 static enum rc decode_frame(struct source *s, uint64_t until)
 {
     struct bytes frame;
-    struct journal_unit unit;
+    struct journal_record record;
     struct buf why = {.tag = MEM_JOURNAL};
     enum rc rc = log_follower_next(s->follower, until, &frame);
     if (rc != RC_OK) return rc;
     if (!journal_frame_decode(frame.data, &s->frame)) return RC_CORRUPT;
     log_decoder_give(s->decoder, frame);
-    while (rc == RC_OK && (rc = log_decoder_next(s->decoder, &unit, &why)) == RC_OK)
-        rc = cdc_changes_add(&s->changes, &unit);
+    while (rc == RC_OK && (rc = log_decoder_next(s->decoder, &record, &why)) == RC_OK)
+        rc = cdc_changes_add(&s->changes, &record);
     if (why.len > 0) log_warning("cdc", "%.*s", (int)why.len, (const char *)why.data);
     buf_free(&why);
     return rc == RC_AGAIN ? RC_OK : rc;

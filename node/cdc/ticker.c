@@ -106,8 +106,8 @@ uint64_t ticker_lag_ms(uint64_t acked)
 
 /* ---- Writing one tick. */
 
-static void on_unit(struct shard_tap *t, const struct journal_head *head, bool joined,
-                    const struct bytes *args, uint32_t argc)
+static void on_record(struct shard_tap *t, const struct journal_head *head, bool joined,
+                      const struct bytes *args, uint32_t argc)
 {
     (void)joined, (void)args, (void)argc;
     if (head->engine == 0)
@@ -118,7 +118,7 @@ static void on_unit(struct shard_tap *t, const struct journal_head *head, bool j
 static void tap_shards(bool on)
 {
     for (uint32_t i = 0; i < node.shards; i++) {
-        watchers[i].tap.unit = on_unit;
+        watchers[i].tap.record = on_record;
         watchers[i].written = false;
         if (on != ticker.tapped)
             (on ? shard_tap_add : shard_tap_remove)(&node.workers[i]->shard, &watchers[i].tap);
@@ -194,10 +194,10 @@ static void make_tick(struct worker *w)
     for (uint32_t i = 0; i < node.shards; i++) {
         struct shard *s = &node.workers[i]->shard;
         shard_tx_begin(s, txid, txid != 0 ? shards_all() : 0);
-        cdc_log_unit(s, &(struct engine_unit){.kind = CDC_TICK,
-                                              .slot = ENGINE_SLOT_ALL,
-                                              .args = args,
-                                              .argc = i == 0 ? COUNT_OF(args) : 0});
+        cdc_log_record(s, &(struct engine_record){.kind = CDC_TICK,
+                                                  .slot = ENGINE_SLOT_ALL,
+                                                  .args = args,
+                                                  .argc = i == 0 ? COUNT_OF(args) : 0});
         shard_tx_end(s);
     }
     flow_ends(ticker.newest.ends);

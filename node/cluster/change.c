@@ -42,7 +42,7 @@ static void finish(struct running *r, const char *error)
 /* Returns the error for a refused entry, or NULL if the slot already is as the client wanted.
  * Tools announce a slot's new owner to several nodes, and this node's map may have been behind
  * when it made the entry. */
-static const char *judge_refusal(const struct cluster_change *change, const struct topology *t,
+static const char *check_refusal(const struct cluster_change *change, const struct topology *t,
                                  const char *text)
 {
     const struct topo_slot_assign *a = &change->assign;
@@ -62,7 +62,7 @@ static void entry_done(struct ctl_call *call, const struct ctl_result *result)
 {
     struct running *r = container_of(call, struct running, entry_call);
     if (result->outcome == CTL_REFUSED)
-        finish(r, judge_refusal(&r->change, ctl_topology(call->ctl), result->text));
+        finish(r, check_refusal(&r->change, ctl_topology(call->ctl), result->text));
     else
         finish(r, result->outcome == CTL_APPLIED ? NULL : result->text);
 }

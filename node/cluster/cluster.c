@@ -88,7 +88,7 @@ static void take_map(struct worker *w)
     if (w->index == 0) cluster__take_answers(w);
 }
 
-void cluster__begin_pass(struct worker *w)
+void cluster__begin_iteration(struct worker *w)
 {
     if (w->map != NULL) watchdog_answer(w);
     if (unlikely(w->map_version !=

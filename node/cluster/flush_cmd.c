@@ -6,7 +6,7 @@
 #include "shard/exec/exec.h"
 
 #define ERR_SLOT "ERR Invalid or out of range slot"
-#define DEL_UNIT_BYTES 32u /* in the WAL, beside the key */
+#define DEL_RECORD_BYTES 32u /* in the WAL, beside the key */
 
 struct choice {
     bool slot[SLOT_COUNT];
@@ -68,7 +68,7 @@ static void doom(void *ctx, struct record *r)
     struct bytes name = record_key(r);
     name.data = memcpy(arena_alloc(d->x->scratch, name.len), name.data, name.len);
     d->names[d->count++] = name;
-    d->log_bytes += name.len + DEL_UNIT_BYTES;
+    d->log_bytes += name.len + DEL_RECORD_BYTES;
 }
 
 static bool flush_slot(struct exec *x, uint16_t slot)

@@ -62,14 +62,14 @@ static void ask_waits(const struct group_inputs *in)
 
 /* ---- Carrying out the state machine's outputs. */
 
-static void send_beat(void *ctx, struct topo_id to, const struct group_beat *beat)
+static void send_heartbeat(void *ctx, struct topo_id to, const struct group_heartbeat *heartbeat)
 {
     struct bus *bus = loop_bus(ctx);
     struct buf body;
     if (bus == NULL) return;
     buf_init(&body, MEM_CLUSTER);
-    group_beat_encode(beat, &body);
-    (void)bus_send(bus, to, BUS_GROUP, GROUP_BEAT, buf_bytes(&body));
+    group_heartbeat_encode(heartbeat, &body);
+    (void)bus_send(bus, to, BUS_GROUP, GROUP_HEARTBEAT, buf_bytes(&body));
     buf_free(&body);
 }
 
@@ -104,10 +104,12 @@ static void set_lease(void *ctx, uint64_t until_ms)
 static bool on_message(struct loop *l, const struct bus_node *from, uint16_t channel, uint8_t type,
                        struct bytes body)
 {
-    struct group_beat beat;
+    struct group_heartbeat heartbeat;
     (void)l;
-    if (channel != BUS_GROUP || type != GROUP_BEAT || !group_beat_decode(body, &beat)) return false;
-    group_receive(group, from->id, &beat);
+    if (channel != BUS_GROUP || type != GROUP_HEARTBEAT ||
+        !group_heartbeat_decode(body, &heartbeat))
+        return false;
+    group_receive(group, from->id, &heartbeat);
     return true;
 }
 
@@ -124,7 +126,7 @@ static void turn(struct loop *l)
     }
     struct group_inputs in = {.now_ms = group_clock_ms(),
                               .topology = ctl_topology(ctl),
-                              .me = {ctl_me(ctl), ctl_life(ctl)},
+                              .me = {ctl_me(ctl), ctl_listed_incarnation(ctl)},
                               .settings = cluster_group_settings_copy(),
                               .report = &report,
                               .stopping = handover__is_stopping()};
@@ -145,8 +147,11 @@ static void open_part(struct loop *l)
 {
     cluster_group_settings_changed();
     opened_ms = group_clock_ms();
-    group = group_new(&(struct group_outputs){
-        .send = send_beat, .propose = propose, .obey = obey, .set_lease = set_lease, .ctx = l});
+    group = group_new(&(struct group_outputs){.send = send_heartbeat,
+                                              .propose = propose,
+                                              .obey = obey,
+                                              .set_lease = set_lease,
+                                              .ctx = l});
 }
 
 static void close_part(struct loop *l)

@@ -357,7 +357,7 @@ static bool may_serve_restored_log(const struct worker *w)
 
 bool cluster_claim_slots(struct worker *w)
 {
-    if (config.cluster_enabled) cluster__begin_pass(w);
+    if (config.cluster_enabled) cluster__begin_iteration(w);
     if (!may_serve_restored_log(w)) return false;
     if (!config.cluster_enabled) return true;
     /* A node with peers claims nothing by itself, because its map may be stale. */
@@ -403,7 +403,7 @@ static bool hand_over(const sigset_t *signals, const char *signal_name)
 }
 
 const struct worker_part cluster_part = {.open = open_part,
-                                         .pass_begin = cluster__begin_pass,
+                                         .iteration_begin = cluster__begin_iteration,
                                          .cron = cron,
                                          .close_files = close_files,
                                          .choose_shards = cluster__follow_mark,

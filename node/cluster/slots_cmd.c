@@ -142,7 +142,7 @@ static void begin_scan(struct worker *w, struct everywhere *ask, void *arg)
     const struct slot_scan *s = arg;
     bool shows = slot_shard(s->slot, node.shards) == w->index;
     scan_part(w, s, worker_answer_out(w, ask));
-    worker_answer_gated(w, ask, shows ? shard_gate(&w->shard) : 0);
+    worker_answer_on_commit(w, ask, shows ? shard_commit_lsn(&w->shard) : 0);
 }
 
 static void reply_cursor(struct reply *r, uint32_t mark, uint32_t slot, uint64_t at)

@@ -2,19 +2,19 @@
  * It runs on the connection's worker and reads that worker's slot map. Raising the level is a
  * Raft entry, which checks all nodes once more. */
 #include "engines/engines.h"
-#include "engines/search/units.h"
+#include "engines/search/records.h"
 #include "engines/temporal/temporal.h"
-#include "engines/workspace/units.h"
+#include "engines/workspace/records.h"
 #include "node/cluster/change.h"
 #include "shard/exec/engines.h"
 #include "shard/script/script.h"
 
 #define NAMED_MAX 8u /* An error names at most this many nodes. */
 
-static void note_definition(void *found, uint8_t engine, const struct engine_unit *u)
+static void note_definition(void *found, uint8_t engine, const struct engine_record *u)
 {
-    *(bool *)found |= (engine == ENGINE_ID(search) && u->kind != UNIT_DROP) ||
-                      (engine == ENGINE_ID(workspace) && u->kind == WORKSPACE_UNIT_DEFINE) ||
+    *(bool *)found |= (engine == ENGINE_ID(search) && u->kind != RECORD_DROP) ||
+                      (engine == ENGINE_ID(workspace) && u->kind == WORKSPACE_RECORD_DEFINE) ||
                       (engine == ENGINE_ID(temporal) && u->kind == TEMPORAL_RULE);
 }
 

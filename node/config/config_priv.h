@@ -66,7 +66,7 @@ void config__take_fault(const char *where, const char *fmt, ...) PRINTF_LIKE(2, 
 const char *config__nearest(struct bytes name);
 /* Applies the collected values that are not overridden. On failure *why has a line for each
  * fault. */
-bool config__judge(struct buf *why);
+bool config__validate(struct buf *why);
 void config__forget(void); /* Frees the collected lines. */
 /* Returns the warnings that are not logged yet, one on each line. */
 struct bytes config__warnings(void);

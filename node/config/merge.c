@@ -425,7 +425,7 @@ static void remember(void)
     }
 }
 
-bool config__judge(struct buf *why)
+bool config__validate(struct buf *why)
 {
     set_presets();
     take_profile();

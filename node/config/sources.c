@@ -368,7 +368,7 @@ bool config_load(int argc, char **argv, struct buf *why)
     hide_secrets(argc, argv);
     take_environment();
     store_path("/proc/self/exe", node.executable, sizeof node.executable);
-    if (!config__judge(why)) return false;
+    if (!config__validate(why)) return false;
     if (a.check_only) {
         struct bytes told = config__warnings();
         (void)fprintf(stderr, "%.*s", (int)told.len, (const char *)told.data);

@@ -158,7 +158,7 @@ bool answer__gives_back(const struct worker *w, uint32_t from, uint32_t conn_ind
     return f->conn_id == conn_id && f->over && f->gives_back && f->round == round;
 }
 
-static void gate_answer(struct worker *w, uint32_t to, const struct msg_answer *a, uint64_t lsn)
+static void hold_answer(struct worker *w, uint32_t to, const struct msg_answer *a, uint64_t lsn)
 {
     assert_slow(w->shard.waits && lsn > 0 && *w->held_tail == NULL);
     struct held_answer *h = mem_alloc(MEM_REPLY, sizeof *h);
@@ -170,7 +170,7 @@ static void gate_answer(struct worker *w, uint32_t to, const struct msg_answer *
 /* True if the last command read or wrote data that is not yet safe in the WAL. */
 static bool must_hold(const struct worker *w)
 {
-    return unlikely(w->shard.waits) && w->shard.gate_lsn > shard_released(&w->shard);
+    return unlikely(w->shard.waits) && w->shard.commit_lsn > shard_released(&w->shard);
 }
 
 bool answer__hold_served(struct worker *w, uint32_t to, struct blocked *b)
@@ -178,7 +178,7 @@ bool answer__hold_served(struct worker *w, uint32_t to, struct blocked *b)
     assert(worker_is_held(w));
     if (!must_hold(w)) return false;
     struct msg_answer a = {.kind = ANSWER_SERVED, .served = b};
-    gate_answer(w, to, &a, w->shard.gate_lsn);
+    hold_answer(w, to, &a, w->shard.commit_lsn);
     return true;
 }
 
@@ -186,10 +186,10 @@ bool answer__hold_served(struct worker *w, uint32_t to, struct blocked *b)
 bool dispatch_hold_pushes(struct worker *w, struct push *list)
 {
     assert_slow(worker_is_held(w));
-    uint64_t lsn = shard_gate(&w->shard);
+    uint64_t lsn = shard_commit_lsn(&w->shard);
     if (likely(!w->shard.waits) || lsn <= shard_released(&w->shard)) return false;
     struct msg_answer a = {.kind = ANSWER_PUSHES, .pushes = list};
-    gate_answer(w, w->index, &a, lsn);
+    hold_answer(w, w->index, &a, lsn);
     return true;
 }
 
@@ -245,7 +245,7 @@ void answer__send(struct worker *w, const struct queued *q, struct buf *out)
     }
     if (held && a.kind == ANSWER_REPLY) tell_ran(w, q);
     if (held)
-        gate_answer(w, q->from, &a, w->shard.gate_lsn);
+        hold_answer(w, q->from, &a, w->shard.commit_lsn);
     else
         answer__push(w, q->from, &a, buf_bytes(out));
     out->len = 0;
@@ -256,17 +256,17 @@ void answer__part(struct worker *w, uint32_t to, struct multishard *t, uint64_t 
     assert_slow(to != w->index && to < node.shards);
     struct msg_answer a = {.kind = ANSWER_TXN, .part = w->index, .txn = t};
     if (unlikely(w->shard.waits) && lsn > shard_released(&w->shard))
-        gate_answer(w, to, &a, lsn);
+        hold_answer(w, to, &a, lsn);
     else
         answer__push(w, to, &a, bytes_view(NULL, 0));
 }
 
-void worker_answer_gated(struct worker *w, struct everywhere *e, uint64_t lsn)
+void worker_answer_on_commit(struct worker *w, struct everywhere *e, uint64_t lsn)
 {
     assert(worker_is_held(w));
     struct msg_answer a = {.kind = ANSWER_EVERYWHERE, .everywhere = e};
     if (unlikely(w->shard.waits) && lsn > shard_released(&w->shard))
-        gate_answer(w, e->asker, &a, lsn);
+        hold_answer(w, e->asker, &a, lsn);
     else
         worker_answer(w, e);
 }
@@ -325,7 +325,7 @@ static void fail_answer(struct worker *w, const struct held_answer *h, struct by
     answer__push(w, h->to, &a, error);
 }
 
-void dispatch_fail_gated(struct worker *w)
+void dispatch_fail_commit_waits(struct worker *w)
 {
     assert(worker_is_held(w));
     static const char text[] = OUTCOME_UNKNOWN;

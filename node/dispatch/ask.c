@@ -110,7 +110,7 @@ static bool is_roused(const struct worker *w)
 
 const struct worker_part questions_part = {.init = init,
                                            .state_bytes = sizeof(struct questions),
-                                           .pass_begin = wake_roused,
+                                           .iteration_begin = wake_roused,
                                            .pending = is_roused,
                                            .cron = cancel_after_eof,
                                            .conn_closed = cancel_closed};
@@ -128,7 +128,7 @@ static void slice_done(struct shard *s, void *ctx, uint64_t ticks, bool last)
     }
     if (!last) return;
     if (p->question->commits != commits) p->question->overtaken = true;
-    worker_answer_gated(container_of(s, struct worker, shard), p->ask, shard_gate(s));
+    worker_answer_on_commit(container_of(s, struct worker, shard), p->ask, shard_commit_lsn(s));
 }
 
 static void begin_part(struct worker *w, struct everywhere *ask, void *arg)

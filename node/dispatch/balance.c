@@ -101,7 +101,7 @@ static enum trend trend_of(const struct usage *u, uint32_t active)
 
 /* Starts reassigning connections. The first one goes to worker `first`, so that a single busy
  * client stays where it is. */
-static void deal_again(uint32_t active, uint32_t first)
+static void distribute_again(uint32_t active, uint32_t first)
 {
     assert(active > 0 && active <= node.shards);
     atomic_store_explicit(&node.active, active, memory_order_relaxed);
@@ -128,7 +128,7 @@ static void follow_load(uint32_t active, uint64_t now_ns)
     while (trend == SHRINKS && trend_of(&u, active) == SHRINKS)
         active = (active + 1) / 2;
     load.trend = STEADY;
-    deal_again(active, u.busiest);
+    distribute_again(active, u.busiest);
 }
 
 COLD static void look(struct worker *w, uint64_t now_ns)
@@ -138,11 +138,11 @@ COLD static void look(struct worker *w, uint64_t now_ns)
     if (now_ns >= load.due_ns) {
         load.due_ns = now_ns + (config.threads == THREADS_SHUFFLE ? SHUFFLE_NS : LOOK_NS);
         if (config.threads == THREADS_SHUFFLE)
-            deal_again(1 + (uint32_t)rng_below(&w->shard.rng, node.shards), w->index + 1);
+            distribute_again(1 + (uint32_t)rng_below(&w->shard.rng, node.shards), w->index + 1);
         else if (config.threads == THREADS_LOAD && !node_loading())
             follow_load(active, now_ns);
         else if (config.threads == THREADS_ALL && active < node.shards)
-            deal_again(node.shards, 0);
+            distribute_again(node.shards, 0);
         load.looked_ns = now_ns;
     }
     atomic_store_explicit(&load.looks, false, memory_order_release);
@@ -155,8 +155,8 @@ static bool may_move(struct conn *c)
 {
     const uint32_t harmless = CONN_UNIX | CONN_TLS | CONN_MULTI | CONN_INSPECTED | CONN_LOCAL |
                               CONN_OFFLOADS | CONN_LOADED;
-    const uint32_t passing = CONN_READY | CONN_DIRTY | CONN_GATED | CONN_SENDING | CONN_COMMITS |
-                             CONN_WAIT_ORDER | CONN_RECV_PAUSED;
+    const uint32_t passing = CONN_READY | CONN_DIRTY | CONN_AWAITS_COMMIT | CONN_SENDING |
+                             CONN_COMMITS | CONN_WAIT_ORDER | CONN_RECV_PAUSED;
     if (c->pinned || (c->flags & ~(harmless | passing)) || c->worker->stage != WORKER_RUNS)
         return false;
     struct conn_traits t = conn_traits(c);
@@ -166,11 +166,11 @@ static bool may_move(struct conn *c)
 
 static bool is_at_rest(const struct conn *c)
 {
-    const uint32_t busy = CONN_READY | CONN_DIRTY | CONN_GATED | CONN_SENDING | CONN_COMMITS |
-                          CONN_WAITS | CONN_RECV_PAUSED;
+    const uint32_t busy = CONN_READY | CONN_DIRTY | CONN_AWAITS_COMMIT | CONN_SENDING |
+                          CONN_COMMITS | CONN_WAITS | CONN_RECV_PAUSED;
     return !(c->flags & busy) && c->pends_count == 0 && c->due == 0 && c->txns == 0 &&
            c->waits == 0 && !c->is_gathered && conn_output_bytes(c) == 0 && c->far_marks == NULL &&
-           c->gate_lsn <= shard_released(&c->worker->shard);
+           c->commit_lsn <= shard_released(&c->worker->shard);
 }
 
 static void stay(struct conn *c)
@@ -258,7 +258,7 @@ COLD static void send_off(struct worker *w)
 
 /* ---- Hooks that the worker calls (node/part.h) */
 
-static void begin_pass(struct worker *w)
+static void begin_iteration(struct worker *w)
 {
     uint64_t now_ns = w->shard.reactor.mono_ns;
     if (unlikely(now_ns >= atomic_load_explicit(&load.due_ns, memory_order_relaxed)))
@@ -297,6 +297,6 @@ static bool init(void)
 
 const struct worker_part balance_part = {.only_if = &has_several_shards,
                                          .init = init,
-                                         .pass_begin = begin_pass,
+                                         .iteration_begin = begin_iteration,
                                          .pending = pending,
                                          .cron = cron};

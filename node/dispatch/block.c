@@ -30,9 +30,9 @@
 #include "node/dispatch/block.h"
 
 #include "node/dispatch/borrow.h"
+#include "node/dispatch/commit_wait.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/dispatch_priv.h"
-#include "node/dispatch/gate.h"
 #include "node/dispatch/multishard_priv.h"
 #include "shard/exec/job.h"
 
@@ -70,7 +70,8 @@ struct blocked {
     uint32_t from, end;
     /* The thread that claims the waiter writes the reply, and then hands it to the home worker. */
     struct buf reply;
-    struct gate *gate; /* The positions in several WALs that the reply waits for, or NULL. */
+    struct commit_wait
+        *commit_wait; /* The positions in several WALs that the reply waits for, or NULL. */
     struct block_note home_note;
     size_t bytes; /* Size of the whole allocation. */
     uint32_t parts;
@@ -154,7 +155,7 @@ static void release(struct blocked *b)
     if (atomic_fetch_sub_explicit(&b->holders, 1, memory_order_acq_rel) > 1) return;
     buf_free(&b->reply);
     block_kept_free(&b->waiter.kept);
-    mem_free(MEM_REPLY, b->gate, sizeof *b->gate);
+    mem_free(MEM_REPLY, b->commit_wait, sizeof *b->commit_wait);
     mem_free(MEM_CONN, b, b->bytes);
 }
 
@@ -348,21 +349,21 @@ bool block_outlasts_eof(struct conn *c)
 
 /* Like finish(), for a reply that is in a commit wait. c's later requests are not parsed until
  * the wait ends. */
-static void finish_later(struct conn *c, const struct gate *gate, struct bytes wire)
+static void finish_later(struct conn *c, const struct commit_wait *commit_wait, struct bytes wire)
 {
     assert((c->flags & CONN_WAIT_KEYS) && waiter_is_taken(&blocked_of(c)->waiter));
     uint32_t pend = blocked_of(c)->pend;
     detach(c);
     c->flags = (c->flags & ~(uint32_t)CONN_WAIT_KEYS) | CONN_WAIT_ORDER;
-    gate_answer(c, pend, gate, wire);
+    hold_answer(c, pend, commit_wait, wire);
 }
 
 /* Delivers the answer on the home worker. */
 static void arrive(struct blocked *b)
 {
     assert(worker_is_self(node.workers[b->home]) && waiter_is_taken(&b->waiter));
-    if (b->conn != NULL && b->gate != NULL)
-        finish_later(b->conn, b->gate, buf_bytes(&b->reply));
+    if (b->conn != NULL && b->commit_wait != NULL)
+        finish_later(b->conn, b->commit_wait, buf_bytes(&b->reply));
     else if (b->conn != NULL)
         finish(b->conn, buf_bytes(&b->reply));
     release(b);
@@ -389,7 +390,7 @@ static void start(struct conn *c, struct blocked *b)
 /* ---- On the shard of a key that the command waits for */
 
 /* Delivers the reply after this shard has claimed the waiter. The reply waits for
- * shard.gate_lsn. */
+ * shard.commit_lsn. */
 static void answer(struct worker *w, struct blocked *b, struct buf *reply)
 {
     assert(b->reply.len == 0);
@@ -398,8 +399,8 @@ static void answer(struct worker *w, struct blocked *b, struct buf *reply)
     forget_all(w, b);
     /* Only the home worker's own thread may touch its sockets. */
     if (b->home == w->index && worker_self() == w) {
-        if (b->conn != NULL && w->shard.gate_lsn > b->conn->gate_lsn)
-            b->conn->gate_lsn = w->shard.gate_lsn;
+        if (b->conn != NULL && w->shard.commit_lsn > b->conn->commit_lsn)
+            b->conn->commit_lsn = w->shard.commit_lsn;
         arrive(b);
     } else if (!answer__hold_served(w, b->home, b)) {
         block__answer(w, b);
@@ -469,14 +470,14 @@ static void run_apart(struct worker *w, uint64_t shards, const struct request *r
     w->shard.pressure = pressure;
 }
 
-static void gate_on(struct worker *w, struct blocked *b, uint64_t shards)
+static void commit_wait_on(struct worker *w, struct blocked *b, uint64_t shards)
 {
-    assert(b->gate == NULL);
-    struct gate gate;
-    cross__hold(w, shards, &gate);
-    if (gate.shards == 0) return;
-    b->gate = mem_alloc(MEM_REPLY, sizeof gate);
-    *b->gate = gate;
+    assert(b->commit_wait == NULL);
+    struct commit_wait commit_wait;
+    cross__hold(w, shards, &commit_wait);
+    if (commit_wait.shards == 0) return;
+    b->commit_wait = mem_alloc(MEM_REPLY, sizeof commit_wait);
+    *b->commit_wait = commit_wait;
 }
 
 void block_on_apart(struct shard *shard, struct waiter_part *wp)
@@ -499,8 +500,8 @@ void block_on_apart(struct shard *shard, struct waiter_part *wp)
     p->registered = false;
     if (!run.lost) {
         if (reply.errored) shard_count_error(&w->shard, out.data, out.len);
-        gate_on(w, b, shards);
-        shard->gate_lsn = 0;
+        commit_wait_on(w, b, shards);
+        shard->commit_lsn = 0;
         answer(owner, b, &out);
     }
     buf_free(&out);
@@ -532,7 +533,7 @@ static void answer_nothing(struct worker *w, struct blocked *b, const char *erro
         reply_error(&reply, error);
     if (error != NULL) shard_count_error(&w->shard, text.data, text.len);
     if (error == NULL) tell_slowlog(w, b, text.len);
-    w->shard.gate_lsn = 0;
+    w->shard.commit_lsn = 0;
     answer(w, b, &text);
 }
 
@@ -825,7 +826,7 @@ static void run_held(struct worker *w, struct conn *c, struct request *rq, bool 
     struct blocked *b = NULL;
     if (run.waits) b = moves ? wait_there(c, rq, &run) : wait_everywhere(c, rq, &run);
     if (b != NULL) {
-        struct gate none;
+        struct commit_wait none;
         cross__end(w, 0, &none);
         start(c, b);
         count(b);
@@ -884,7 +885,7 @@ static bool pending(const struct worker *w)
     return serves_later(w) || block_work(w)->visits != 0;
 }
 
-static void end_pass(struct worker *w)
+static void end_iteration(struct worker *w)
 {
     if (serves_later(w)) serve_kept(w);
 }
@@ -896,7 +897,7 @@ static bool owes(const struct worker *w)
 
 const struct worker_part block_part = {.state_bytes = sizeof(struct block_work),
                                        .open = open_part,
-                                       .pass_end = end_pass,
+                                       .iteration_end = end_iteration,
                                        .pending = pending,
                                        .conn_closed = conn_closed,
                                        .owes = owes};

@@ -20,7 +20,7 @@
 
 #include "node/config/config.h"
 #include "node/dispatch/block.h"
-#include "node/dispatch/gate.h"
+#include "node/dispatch/commit_wait.h"
 #include "node/dispatch/multishard_priv.h"
 
 /* About the cost of a wakeup, in nanoseconds. The value is also used as a tick count; a tick is
@@ -30,7 +30,7 @@
 static bool may_borrow(const struct worker *owner)
 {
     const struct shard *s = &owner->shard;
-    return !s->gated && sched_is_empty(&s->sched) && !shard_has_ready(s) &&
+    return !s->awaits_commit && sched_is_empty(&s->sched) && !shard_has_ready(s) &&
            owner->stage == WORKER_RUNS && !backpressure__behind(owner);
 }
 
@@ -64,7 +64,7 @@ __attribute__((noinline)) bool borrow__take_token(struct worker *w, uint32_t sha
     w->borrowed |= UINT64_C(1) << shard;
     stat_bump(&w->borrows, 1);
     bring_time(&w->shard, owner);
-    shard_pass_begin(owner);
+    shard_begin_iteration(owner);
     return true;
 }
 
@@ -106,14 +106,14 @@ void borrow__run_waiter(struct worker *w, uint32_t shard, const struct request *
     borrow__leave(w, owner, own);
 }
 
-void borrow__reply_gated(struct worker *w, struct conn *c, const struct shard *owner,
-                         struct reply *reply, size_t start)
+void borrow__reply_on_commit(struct worker *w, struct conn *c, const struct shard *owner,
+                             struct reply *reply, size_t start)
 {
-    struct gate hold = {.shards = 0};
-    gate_add(&hold, owner);
-    gate_reply(c, &hold, reply, start);
+    struct commit_wait hold = {.shards = 0};
+    commit_wait_add(&hold, owner);
+    commit_wait_reply(c, &hold, reply, start);
     /* The shard has logged more than its prepared WAL segments hold, so it needs its own thread. */
-    if (owner->gated) borrow__give_back_all(w);
+    if (owner->awaits_commit) borrow__give_back_all(w);
 }
 
 bool borrow__take_all(struct worker *w, uint64_t shards)
@@ -142,10 +142,10 @@ static void write_logs(struct worker *w)
     bool parts = false;
     dispatch_flush_feed();
     EACH_SHARD (i, w->borrowed) {
-        shard_pass_end(&node.workers[i]->shard);
+        shard_end_iteration(&node.workers[i]->shard);
         parts |= node.workers[i]->shard.tail.unfinished;
     }
-    if (w->shard.tail.unfinished) shard_pass_end(&w->shard);
+    if (w->shard.tail.unfinished) shard_end_iteration(&w->shard);
     EACH_SHARD (i, (parts ? w->borrowed : 0) | shard_bit(w->index))
         worker_look_at_cut(node.workers[i]);
 }
@@ -156,7 +156,7 @@ static bool is_owed(const struct worker *owner)
     return reactor_owed(&owner->shard.reactor) || owner->dirty != NULL ||
            owner->ready_head != NULL || shard_has_ready(&owner->shard) ||
            shard_serves_later(&owner->shard) || tx_is_owed(&owner->txn.shard) ||
-           shard_cut_moved(&owner->shard) || gate_pending(owner) ||
+           shard_cut_moved(&owner->shard) || commit_wait_pending(owner) ||
            (owner->room != NULL && backpressure__came(owner));
 }
 

@@ -28,13 +28,13 @@ void borrow__leave(struct worker *w, struct worker *owner, struct slab *own);
 void borrow__run(struct worker *w, uint32_t shard, const struct request *rq, struct reply *reply);
 /* Finishes the reply of a command that ran on a borrowed shard, and makes it wait for that
  * shard's WAL. */
-void borrow__reply_gated(struct worker *w, struct conn *c, const struct shard *owner,
-                         struct reply *reply, size_t start);
+void borrow__reply_on_commit(struct worker *w, struct conn *c, const struct shard *owner,
+                             struct reply *reply, size_t start);
 static inline void borrow__reply_end(struct worker *w, struct conn *c, const struct shard *owner,
                                      struct reply *reply, size_t start)
 {
     if (unlikely(owner->waits))
-        borrow__reply_gated(w, c, owner, reply, start);
+        borrow__reply_on_commit(w, c, owner, reply, start);
     else
         conn_reply_end(c, reply, start);
 }

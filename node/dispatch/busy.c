@@ -50,8 +50,8 @@ static bool logs_are_written(void)
 static bool send_earlier_replies(struct conn *c)
 {
     if (conn_output_bytes(c) == 0) return true;
-    bool gated = c->marks_count > 0 || c->far_from != FAR_NONE || (c->flags & CONN_COMMITS);
-    if (gated || c->pieces != NULL || !logs_are_written()) return false;
+    bool awaits_commit = c->marks_count > 0 || c->far_from != FAR_NONE || (c->flags & CONN_COMMITS);
+    if (awaits_commit || c->pieces != NULL || !logs_are_written()) return false;
     assert(c->sending.len == 0 && c->held_bytes == 0);
     int64_t sent = sock_try_send(c->stream.fd, c->out.data, c->out.len);
     if (sent <= 0) return false;
@@ -215,7 +215,7 @@ void busy_listen(void)
     EACH_SHARD (i, worker_holds(self)) {
         struct worker *w = node.workers[i];
         atomic_store(&w->script.held_up_ns, clock_mono_ns(&clock_real));
-        listen_take_dealt(w);
+        listen_take_assigned(w);
         if (i == 0) listen_take_now();
         if (is_out_of_kernel(self, w)) worker_each_conn(w, hear, NULL);
     }

@@ -3,10 +3,10 @@
  * first waits for all earlier replies of its connection.
  *
  * Its reply waits until everything that it read and wrote on those shards is inside the cut
- * (gate.h). */
+ * (commit_wait.h). */
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/borrow.h"
-#include "node/dispatch/gate.h"
+#include "node/dispatch/commit_wait.h"
 #include "node/dispatch/multishard_priv.h"
 #include "node/push.h"
 
@@ -84,7 +84,7 @@ void cross__tx_end(struct worker *w)
         behind |= is_behind(s->shard[i]);
     s->binds_home |= behind || push_waits(home);
     cross_tx_end(s);
-    if (behind) home->behind_lsn = shard_gate(s->home);
+    if (behind) home->behind_lsn = shard_commit_lsn(s->home);
 }
 
 static enum cross_ready refuse(const char *why, const char **why_out)
@@ -133,16 +133,16 @@ enum cross_ready cross__begin(struct worker *w, struct conn *c, uint64_t mask, b
  * covers multi-shard transactions, but not records logged on that shard alone. */
 static void write_log(const struct worker *w, struct shard *s)
 {
-    if (w->hold.paused != 0 && s != &w->shard && shard_gate(s) == 0) shard_pass_end(s);
+    if (w->hold.paused != 0 && s != &w->shard && shard_commit_lsn(s) == 0) shard_end_iteration(s);
 }
 
-void cross__hold(struct worker *w, uint64_t shards, struct gate *gate_out)
+void cross__hold(struct worker *w, uint64_t shards, struct commit_wait *commit_wait_out)
 {
     assert((shards & ~worker_holds(w)) == 0);
-    gate_out->shards = 0;
+    commit_wait_out->shards = 0;
     EACH_SHARD (i, shards) {
         write_log(w, w->cross.shard[i]);
-        gate_add(gate_out, w->cross.shard[i]);
+        commit_wait_add(commit_wait_out, w->cross.shard[i]);
     }
 }
 
@@ -153,12 +153,12 @@ static void count_hold(struct hold *h, uint64_t shards)
     stat_bump(&h->extra_ticks, (clock_ticks() - h->since_ticks) * extra);
 }
 
-void cross__end(struct worker *w, uint64_t shards, struct gate *gate_out)
+void cross__end(struct worker *w, uint64_t shards, struct commit_wait *commit_wait_out)
 {
     assert(worker_is_self(w) && !w->cross.in_tx && !w->script.widened);
     script__drop_right(w);
     cross_serve(&w->cross);
-    cross__hold(w, shards, gate_out);
+    cross__hold(w, shards, commit_wait_out);
     cross_end(&w->cross);
     count_hold(&w->hold, w->cross.held);
     hold_end(w);
@@ -166,7 +166,7 @@ void cross__end(struct worker *w, uint64_t shards, struct gate *gate_out)
 
 bool cross__serve_kept(struct worker *w, uint64_t shards)
 {
-    struct gate none;
+    struct commit_wait none;
     if (hold_begin(w, shards) != HOLD_TAKEN) return false;
     begin_on(w, &w->shard, shards, false);
     cross_serve_kept(&w->cross, &w->shard);
@@ -203,11 +203,11 @@ static void run_one(struct worker *w, const struct request *rq, struct reply *re
 void cross__reply(struct worker *w, struct conn *c, struct reply *reply, size_t start)
 {
     assert(start <= reply->out->len);
-    struct gate hold;
+    struct commit_wait hold;
     if (unlikely(reply->errored))
         shard_count_error(&w->shard, reply->out->data + start, reply->out->len - start);
     cross__end(w, w->cross.mask, &hold);
-    if (likely(!w->script.again)) gate_reply(c, &hold, reply, start);
+    if (likely(!w->script.again)) commit_wait_reply(c, &hold, reply, start);
 }
 
 static void run(struct worker *w, struct conn *c, struct request *rq)

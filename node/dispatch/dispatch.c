@@ -54,7 +54,7 @@ void dispatch__reply_end(struct worker *w, struct conn *c, const struct reply *r
     assert_slow(start <= reply->out->len);
     if (unlikely(reply->errored))
         shard_count_error(&w->shard, reply->out->data + start, reply->out->len - start);
-    if (unlikely(w->shard.gate_lsn > c->gate_lsn)) c->gate_lsn = w->shard.gate_lsn;
+    if (unlikely(w->shard.commit_lsn > c->commit_lsn)) c->commit_lsn = w->shard.commit_lsn;
     conn_reply_end(c, reply, start);
 }
 
@@ -239,7 +239,8 @@ static void run_conn(struct worker *w, struct conn *c, struct request *rq)
     assert(!w->hold.on && !w->script.has_right);
     if (reply.errored)
         shard_count_error(&w->shard, reply.out->data + start, reply.out->len - start);
-    if (w->shard.waits && c->gate_lsn < shard_gate(&w->shard)) c->gate_lsn = shard_gate(&w->shard);
+    if (w->shard.waits && c->commit_lsn < shard_commit_lsn(&w->shard))
+        c->commit_lsn = shard_commit_lsn(&w->shard);
     /* If the command called worker_everywhere(), it has a placeholder and wrote nothing here. */
     if (!(c->flags & CONN_CLOSING)) conn_reply_end(c, &reply, start);
 }
@@ -549,7 +550,8 @@ void dispatch__run_peer(struct worker *w, struct queued *q)
  * still runs, so that a pipeline of such writes cannot starve other clients. */
 static bool outruns_log(const struct worker *w, const struct queued *q)
 {
-    if (likely(!w->shard.gated) || !(q->rq.spec->flags & MAY_WRITE) || q == w->batch) return false;
+    if (likely(!w->shard.awaits_commit) || !(q->rq.spec->flags & MAY_WRITE) || q == w->batch)
+        return false;
     return q[-1].conn == NULL && q[-1].conn_id == q->conn_id && journal_behind(w->shard.journal);
 }
 

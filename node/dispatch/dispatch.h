@@ -37,13 +37,13 @@ void dispatch_resend(struct conn *c);
 void dispatch_drop_returned(struct returned *list);
 /* Releases output that waited for other shards' WALs. Call it at the end of a loop iteration,
  * after the WAL write. */
-void gate_look_at_output(struct worker *w);
+void commit_wait_look_at_output(struct worker *w);
 void dispatch_durable(struct worker *w, uint64_t lsn);
 /* Holds this iteration's pushes if they must wait for the WAL, and then returns true. They come
  * back through push_let_go(). */
 MUST_CHECK bool dispatch_hold_pushes(struct worker *w, struct push *list);
 /* After a WAL failure: sends errors in place of the answers that waited for it. */
-void dispatch_fail_gated(struct worker *w);
+void dispatch_fail_commit_waits(struct worker *w);
 /* Runs the request on every shard. */
 void dispatch_everywhere(struct worker *w, struct conn *c, struct request *rq);
 void dispatch_merge_drop(struct merge *m); /* Frees a merge, also an incomplete one. */

@@ -239,12 +239,12 @@ void cross__dispatch(struct worker *w, struct conn *c, struct request *rq, uint6
 enum cross_ready { CROSS_READY, CROSS_WAITS, CROSS_REFUSED };
 enum cross_ready cross__begin(struct worker *w, struct conn *c, uint64_t mask, bool writes,
                               const char **why_out);
-/* cross__end() ends the hold. `shards` are those that the reply depends on, and *gate_out gets
+/* cross__end() ends the hold. `shards` are those that the reply depends on, and *commit_wait_out gets
  * the WAL positions that it must wait for. */
-struct gate;
-void cross__end(struct worker *w, uint64_t shards, struct gate *gate_out);
+struct commit_wait;
+void cross__end(struct worker *w, uint64_t shards, struct commit_wait *commit_wait_out);
 /* Computes the WAL positions to wait for, as cross__end() does, but keeps the shards held. */
-void cross__hold(struct worker *w, uint64_t shards, struct gate *gate_out);
+void cross__hold(struct worker *w, uint64_t shards, struct commit_wait *commit_wait_out);
 /* Ends the hold and finishes c's reply, which leaves once the WALs allow it. */
 void cross__reply(struct worker *w, struct conn *c, struct reply *reply, size_t start);
 /* The commands that run between these two calls form one transaction in the WALs. */
@@ -267,7 +267,7 @@ void script__take_right(struct worker *w);
 MUST_CHECK bool script__take_right_soon(struct worker *w);
 void script__drop_right(struct worker *w); /* Releases the right to roam, if w has it. */
 /* Ends a script that began on w's own shard. Returns true if the script took other shards; the
- * reply must then wait for shard_gate() of w's shard. */
+ * reply must then wait for shard_commit_lsn() of w's shard. */
 bool script__end_here(struct worker *w);
 
 /* ---- MULTI and EXEC (multi.c) */

@@ -328,7 +328,8 @@ void gather__start(struct worker *w, struct conn *c, struct request *rq, const s
 }
 
 /* Distributes single-key reads by shard. The parser has already hashed their keys. */
-static void deal_glances(struct worker *w, const struct queued *q, uint32_t calls, struct deal *d)
+static void distribute_glances(struct worker *w, const struct queued *q, uint32_t calls,
+                               struct deal *d)
 {
     d->elements = calls;
     d->shard_of = arena_alloc(&w->args, calls);
@@ -357,7 +358,7 @@ bool gather__glance(struct worker *w, struct conn *c, struct request *rq)
         dispatch__stall(w, c, CONN_WAIT_ORDER);
         return true;
     }
-    deal_glances(w, q, calls, &d);
+    distribute_glances(w, q, calls, &d);
     if (backpressure__must_wait_for_parts(w, c, d.keys)) return true;
     struct request all = calls > 1 ? joined(w, q, calls) : *rq;
     start(w, c, q, calls, &all, &d);
@@ -507,7 +508,7 @@ static void run_glance(struct shard *shard, const struct request *all, struct db
 static uint64_t serve_glances(struct shard *shard, const struct queued *q, uint64_t refused,
                               struct reply *reply)
 {
-    uint64_t gate_lsn = 0;
+    uint64_t commit_lsn = 0;
     uint32_t count = q->rq.argc - 1;
     for (uint32_t i = 0; i < count; i++) {
         if (unlikely(reply->out->len > GLANCES_BYTES_MAX) || unlikely(refused >> i % 64 & 1)) {
@@ -522,9 +523,9 @@ static uint64_t serve_glances(struct shard *shard, const struct queued *q, uint6
                              .slot = q->known.slots[i],
                              .db = q->rq.key.db};
         run_glance(shard, &q->rq, key, shard->run.now_ms, reply);
-        if (shard->gate_lsn > gate_lsn) gate_lsn = shard->gate_lsn;
+        if (shard->commit_lsn > commit_lsn) commit_lsn = shard->commit_lsn;
     }
-    shard->gate_lsn = gate_lsn;
+    shard->commit_lsn = commit_lsn;
     return refused;
 }
 
@@ -545,7 +546,7 @@ void gather__serve(struct worker *w, struct queued *q)
     struct buf *out = &w->part_reply;
     struct gather_answer answer = {.refused = must_refuse(w, q)};
     buf_add(out, &answer, sizeof answer);
-    shard->gate_lsn = 0;
+    shard->commit_lsn = 0;
     if (likely(answer.refused != UINT64_MAX)) {
         struct reply reply = {.out = out, .proto = q->proto};
         if (!q->known.loaded) load_batch(w, q);
@@ -765,7 +766,7 @@ static struct bytes run_own(struct worker *w, struct conn *c, const struct gathe
     shard_run_admitted(shard, &rq, now_ms, &reply, true);
     shard->run.known = NULL;
     worker_runs_for_nobody(w);
-    if (unlikely(shard->gate_lsn > c->gate_lsn)) c->gate_lsn = shard->gate_lsn;
+    if (unlikely(shard->commit_lsn > c->commit_lsn)) c->commit_lsn = shard->commit_lsn;
     arena_rewind(&w->args, mark);
     return buf_bytes(&w->part_reply);
 }
@@ -860,7 +861,7 @@ static void glance_here(struct worker *w, struct conn *c, const struct gather *k
                          .slot = known.slots[i],
                          .db = k->db};
     run_glance(shard, &all, key, now_ms, reply);
-    if (unlikely(shard->gate_lsn > c->gate_lsn)) c->gate_lsn = shard->gate_lsn;
+    if (unlikely(shard->commit_lsn > c->commit_lsn)) c->commit_lsn = shard->commit_lsn;
 }
 
 /* Replies to the selected single-key reads, up to GLANCES_BYTES_MAX. Returns how many it

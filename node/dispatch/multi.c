@@ -13,7 +13,7 @@
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/borrow.h"
-#include "node/dispatch/gate.h"
+#include "node/dispatch/commit_wait.h"
 #include "node/dispatch/multi_priv.h"
 #include "node/dispatch/multishard_priv.h"
 #include "node/push.h"
@@ -348,33 +348,33 @@ static void run_data(struct worker *w, struct cross *cross, const struct entry *
     arena_rewind(&w->args, mark);
 }
 
-/* Runs a queue's data commands on w's shard. Afterwards shard.gate_lsn is what the reply waits
+/* Runs a queue's data commands on w's shard. Afterwards shard.commit_lsn is what the reply waits
  * for. */
 static void run_body(struct worker *w, struct buf *queue, struct reply *reply)
 {
     assert(worker_is_held(w) && !w->script.widened);
     struct shard *shard = &w->shard;
     const struct body *b = body_of(queue);
-    uint64_t gate = 0;
+    uint64_t commit_wait = 0;
     /* Other threads may work on this shard during the call. */
     if (b->scripts) script__take_right(w);
     if (b->watches && shard_unwatch_changed(shard, b->watcher, shard->run.now_ms) &&
         !planted(WATCH_UNCHECKED)) {
         reply_null_array(reply);
-        gate = shard_gate(shard);
+        commit_wait = shard_commit_lsn(shard);
     } else if (admit_all(shard, NULL, b, reply)) {
         reply_array(reply, b->data_count);
         if (b->flags & MAY_WRITE) shard_tx_begin(shard, 0, 0);
         for (size_t at = sizeof *b; at < queue->len; at += entry_at(queue, at)->bytes) {
             if (entry_at(queue, at)->spec->spread == SPREAD_CONN) continue;
             run_data(w, NULL, entry_at(queue, at), reply->out);
-            if (shard->gate_lsn > gate) gate = shard->gate_lsn;
+            if (shard->commit_lsn > commit_wait) commit_wait = shard->commit_lsn;
         }
         shard->runs_to_end = false;
         if ((b->flags & MAY_WRITE) && !w->script.widened) shard_tx_end(shard);
     }
-    if (b->scripts && script__end_here(w)) gate = shard_gate(shard);
-    shard->gate_lsn = shard->waits ? gate : 0;
+    if (b->scripts && script__end_here(w)) commit_wait = shard_commit_lsn(shard);
+    shard->commit_lsn = shard->waits ? commit_wait : 0;
     assert(!w->script.widened);
 }
 
@@ -474,7 +474,7 @@ static void run_job(struct worker *w, struct exec_job *j, bool refused)
 {
     assert(w->part_reply.len == 0);
     struct reply reply = {.out = &w->part_reply, .proto = j->q.proto};
-    w->shard.gate_lsn = 0;
+    w->shard.commit_lsn = 0;
     if (refused) {
         reply_error(&reply, ABORTED ": " NO_MEMORY_TO_WAIT);
         forget_job(w, j);
@@ -503,7 +503,7 @@ static void exec_of_ours(struct worker *w, void *job, bool refused)
     struct conn *c = dispatch__conn(w, j->q.conn_index, j->q.conn_id);
     if (c != NULL) {
         run_job(w, j, refused);
-        if (w->shard.gate_lsn > c->gate_lsn) c->gate_lsn = w->shard.gate_lsn;
+        if (w->shard.commit_lsn > c->commit_lsn) c->commit_lsn = w->shard.commit_lsn;
         /* Take the buffer, because the connection commands may need w->part_reply. */
         struct buf out = w->part_reply;
         buf_init(&w->part_reply, MEM_REPLY);
@@ -836,7 +836,7 @@ static void exec_here(struct conn *c, struct multi *m, struct join *j, struct re
     buf_init(&out, MEM_REPLY);
     struct reply apart = {.out = &out, .proto = reply->proto};
     run_body(w, &m->queue, j == NULL ? reply : &apart);
-    if (w->shard.gate_lsn > c->gate_lsn) c->gate_lsn = w->shard.gate_lsn;
+    if (w->shard.commit_lsn > c->commit_lsn) c->commit_lsn = w->shard.commit_lsn;
     m->watched = 0; /* run_body() has dropped the watches. */
     end_multi(c);
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
@@ -873,13 +873,13 @@ static void exec_cross(struct conn *c, struct multi *m, struct join *j, struct r
     struct reply apart = {.out = &out, .proto = reply->proto};
     size_t start = reply->out->len;
     run_body_cross(w, m, j == NULL ? reply : &apart);
-    struct gate hold;
+    struct commit_wait hold;
     uint64_t shards = w->cross.mask | m->watched;
     m->watched = 0;
     end_multi(c);
     cross__end(w, shards, &hold);
     if (j == NULL) {
-        gate_output(c, &hold, start);
+        commit_wait_output(c, &hold, start);
         return;
     }
     /* Write the WALs before the connection commands run, as a message would. The commit wait is
@@ -887,7 +887,7 @@ static void exec_cross(struct conn *c, struct multi *m, struct join *j, struct r
     borrow__give_back(w);
     uint32_t place = conn_pend(c, 1, NULL);
     conn_pend_at(c, place)->join = j;
-    gate_answer(c, place, &hold, buf_bytes(&out));
+    hold_answer(c, place, &hold, buf_bytes(&out));
     if (!(c->flags & CONN_CLOSING) && c->pends_count > 0) wait_behind(c);
     buf_free(&out);
 }
@@ -924,7 +924,7 @@ static bool may_exec(struct conn *c, struct multi *m, struct reply *reply)
         served = served && is_served_here(p, c, m, reply);
     }
     if (!served) {
-        struct gate nothing;
+        struct commit_wait nothing;
         if (c->worker->hold.on) cross__end(c->worker, 0, &nothing);
         script__drop_right(c->worker);
         multi_reset(c);
@@ -1072,7 +1072,7 @@ static bool pending(const struct worker *w)
 const struct worker_part multi_part = {.state_bytes = sizeof(struct multi_work),
                                        .open = open_part,
                                        .go_on = go_on,
-                                       .pass_end = watch__end_pass,
+                                       .iteration_end = watch__end_iteration,
                                        .pending = pending,
                                        .conn_closed = conn_closed,
                                        .conn_may_move = conn_may_move,

@@ -44,7 +44,7 @@ struct multi *multi__state(struct conn *c); /* Returns c's state, creating it if
 void watch__run(struct call *call);
 void watch__run_unwatch(struct call *call);
 void watch__forget(struct conn *c);
-void watch__end_pass(struct worker *w);
+void watch__end_iteration(struct worker *w);
 bool watch__may_send(const struct worker *w);
 
 #endif

@@ -39,7 +39,7 @@ struct part {
     struct exec_known known;
     uint32_t argc;
     const struct multishard_call *call; /* For a write batch: one command per key. */
-    uint64_t gate_lsn; /* The position in the part's WAL that its reply waits for. */
+    uint64_t commit_lsn; /* The position in the part's WAL that its reply waits for. */
 };
 struct multishard {
     struct tx tx;                /* Must be first. */
@@ -120,7 +120,7 @@ static bool check(void *ctx, struct tx_part *tp)
     uint32_t first = (uint32_t)t->spec->keys.first;
     bool any = shard_has_any(&w->shard, time_of(t), t->db, p->argv + first, p->argc - first,
                              (uint32_t)t->spec->keys.step);
-    p->gate_lsn = w->shard.gate_lsn;
+    p->commit_lsn = w->shard.commit_lsn;
     return !any;
 }
 
@@ -180,7 +180,7 @@ static void run_calls(struct worker *w, const struct multishard *t, struct part 
         if (i % EXEC_KEYS_AHEAD == 0) load_some(s->ks, t, p, i);
         shard_run(s, &rq, &reply);
         if (unlikely(reply.errored)) shard_count_error(s, out->data + start, out->len - start);
-        if (unlikely(s->gate_lsn > p->gate_lsn)) p->gate_lsn = s->gate_lsn;
+        if (unlikely(s->commit_lsn > p->commit_lsn)) p->commit_lsn = s->commit_lsn;
         argv += call->argc;
     }
     assert_slow(argv == p->argv + p->argc);
@@ -228,7 +228,7 @@ static void run_request(struct worker *w, struct multishard *t, struct part *p)
     w->shard.run.known = NULL;
     if (writes) shard_tx_end(&w->shard);
     if (writes && unlikely(dispatch_feed != NULL)) dispatch_feed->part_end(&w->shard, &t->tx);
-    if (w->shard.gate_lsn > p->gate_lsn) p->gate_lsn = w->shard.gate_lsn;
+    if (w->shard.commit_lsn > p->commit_lsn) p->commit_lsn = w->shard.commit_lsn;
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
 }
 
@@ -241,7 +241,7 @@ static void hold_for_conn(struct worker *w, struct multishard *t)
     assert(w->txn.alone == NULL);
     t->tx.held = true;
     w->txn.alone = t;
-    w->txn.alone_passes = 0;
+    w->txn.alone_iterations = 0;
     if (c != NULL) conn_answer(c, t->pend, bytes_view(NULL, 0));
 }
 
@@ -272,7 +272,7 @@ static void answer(void *ctx, struct tx_part *p)
     if (t->tx.coordinator == w->index)
         multishard__answered(w, t);
     else
-        answer__part(w, t->tx.coordinator, t, part_of(p)->gate_lsn);
+        answer__part(w, t->tx.coordinator, t, part_of(p)->commit_lsn);
 }
 
 static void lone(void *ctx, struct sched_entry *e)
@@ -505,7 +505,8 @@ static void finish(struct worker *w, struct multishard *t, bool ran)
         }
         for (uint32_t i = 0; i < t->tx.count; i++) {
             const struct part *p = &t->part[i];
-            if (p->part.shard == w->index && p->gate_lsn > c->gate_lsn) c->gate_lsn = p->gate_lsn;
+            if (p->part.shard == w->index && p->commit_lsn > c->commit_lsn)
+                c->commit_lsn = p->commit_lsn;
         }
         c->txns--;
         c->txns_global -= t->global;
@@ -862,19 +863,19 @@ void multishard_when_alone(struct worker *w, multishard_alone *work)
 static bool has_its_turn_yet(const struct worker *w, const struct multishard *t)
 {
     const struct conn *c = conn_of(w, t);
-    return c != NULL && (c->flags & CONN_READY) && c->pass_commands == 0;
+    return c != NULL && (c->flags & CONN_READY) && c->iteration_commands == 0;
 }
 
 /* Releases a barrier. One whole loop iteration is enough to parse and run the request again. If
  * its connection had to wait for something else, it asks for a new barrier. */
-static void end_pass(struct worker *w)
+static void end_iteration(struct worker *w)
 {
     struct multishard *t = w->txn.alone;
     if (likely(t == NULL)) return;
     assert(worker_is_self(w) && t->tx.held && t->spec == NULL);
     if (t->work != NULL)
         t->work(w, true);
-    else if (++w->txn.alone_passes < 2 || has_its_turn_yet(w, t))
+    else if (++w->txn.alone_iterations < 2 || has_its_turn_yet(w, t))
         return;
     assert(!w->hold.on);
     w->txn.alone = NULL;
@@ -890,7 +891,7 @@ static bool owes(const struct worker *w)
  * request. */
 const struct worker_part multishard_part = {.open = open_part,
                                             .go_on = retry,
-                                            .pass_end = end_pass,
+                                            .iteration_end = end_iteration,
                                             .pending = pending,
                                             .conn_closed = gather__drop_all,
                                             .owes = owes};

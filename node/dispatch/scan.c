@@ -163,7 +163,8 @@ static void run(struct worker *w, struct conn *c, const struct scan *s, struct r
     else
         borrow__run(w, s->asked, &rq, reply);
     w->running = NULL;
-    if (s->asked == w->index && w->shard.gate_lsn > c->gate_lsn) c->gate_lsn = w->shard.gate_lsn;
+    if (s->asked == w->index && w->shard.commit_lsn > c->commit_lsn)
+        c->commit_lsn = w->shard.commit_lsn;
 }
 
 static bool run_here(struct worker *w, struct conn *c, struct merge *m)

@@ -10,7 +10,7 @@
 #include "node/commands.h"
 #include "node/dispatch/admit.h"
 #include "node/dispatch/borrow.h"
-#include "node/dispatch/gate.h"
+#include "node/dispatch/commit_wait.h"
 #include "node/dispatch/multishard_priv.h"
 #include "node/push.h"
 #include "node/text.h"
@@ -97,19 +97,19 @@ static bool script_widen(struct shard *s, uint64_t shards, bool may_repeat)
 
 /* ---- Before and after a script that begins on one shard */
 
-static void end_widened(struct worker *w, struct gate *gate_out)
+static void end_widened(struct worker *w, struct commit_wait *commit_wait_out)
 {
     assert(w->hold.on && w->cross.inside && w->cross.in_tx);
     w->script.widened = false;
     cross__tx_end(w);
-    cross__end(w, w->cross.mask, gate_out);
+    cross__end(w, w->cross.mask, commit_wait_out);
     /* cross__end() selected the home shard's allocator, which may not be ours. */
     (void)slab_use(w->shard.slab);
 }
 
 bool script__end_here(struct worker *w)
 {
-    struct gate covered_by_home;
+    struct commit_wait covered_by_home;
     bool widened = w->script.widened;
     if (unlikely(widened)) {
         end_widened(w, &covered_by_home);
@@ -139,7 +139,7 @@ void script__run_peer(struct worker *w, const struct request *rq, struct reply *
     if (unlikely(is_monitored())) script__take_right(w);
     for (;;) {
         shard_run(&w->shard, rq, reply);
-        if (script__end_here(w)) w->shard.gate_lsn = shard_gate(&w->shard);
+        if (script__end_here(w)) w->shard.commit_lsn = shard_commit_lsn(&w->shard);
         if (likely(!runs_again(w))) return;
         script__take_right(w);
     }
@@ -149,24 +149,24 @@ static void run_in_place(struct worker *w, struct conn *c, struct request *rq, u
 {
     assert(sched_is_empty(&w->shard.sched) && !w->script.again);
     struct worker *owner = node.workers[shard];
-    struct gate gate;
+    struct commit_wait commit_wait;
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
-    gate.shards = 0;
+    commit_wait.shards = 0;
     if (owner == w)
         shard_run(&w->shard, rq, &reply);
     else
         borrow__run(w, shard, rq, &reply);
     bool published = owner != w && push_waits(owner);
     if (unlikely(w->script.widened))
-        end_widened(w, &gate);
+        end_widened(w, &commit_wait);
     else if (owner != w)
-        gate_add(&gate, &owner->shard);
-    else if (unlikely(w->shard.gate_lsn > c->gate_lsn))
-        c->gate_lsn = w->shard.gate_lsn;
+        commit_wait_add(&commit_wait, &owner->shard);
+    else if (unlikely(w->shard.commit_lsn > c->commit_lsn))
+        c->commit_lsn = w->shard.commit_lsn;
     if (unlikely(reply.errored))
         shard_count_error(&w->shard, reply.out->data + start, reply.out->len - start);
-    if (likely(!w->script.again)) gate_reply(c, &gate, &reply, start);
+    if (likely(!w->script.again)) commit_wait_reply(c, &commit_wait, &reply, start);
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
     /* Give the shard back now if the script published, so that its messages precede the
      * connection's next ones. */

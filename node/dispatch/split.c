@@ -28,7 +28,7 @@ void split__count(struct worker *w, const struct request *rq, struct deal *d)
     }
 }
 
-static void deal_elements(struct worker *w, const struct request *rq, struct deal *d)
+static void distribute_elements(struct worker *w, const struct request *rq, struct deal *d)
 {
     assert_slow(d->used > 0 && d->used <= w->shard.count);
     uint32_t first = (uint32_t)rq->spec->keys.first, step = (uint32_t)rq->spec->keys.step;
@@ -110,7 +110,7 @@ bool split__keys(struct worker *w, struct conn *c, struct request *rq, uint32_t 
         gather__start(w, c, rq, &d, true);
         return true;
     }
-    deal_elements(w, rq, &d);
+    distribute_elements(w, rq, &d);
     if (c->txns > 0 && meets_own(w, c, &d)) {
         dispatch__stall(w, c, CONN_WAIT_ORDER);
     } else if (reads) {
@@ -128,7 +128,7 @@ void split__again(struct worker *w, struct conn *c, const struct request *rq, ui
     assert(c->redoing && c->redo_pend == pend);
     struct deal d UNINITIALIZED;
     split__count(w, rq, &d);
-    deal_elements(w, rq, &d);
+    distribute_elements(w, rq, &d);
     struct multishard_plan plan = plan_of(w, c, rq, &d);
     plan.pend = &pend;
     plan.counted = counted;

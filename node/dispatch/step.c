@@ -4,7 +4,7 @@
 #include "node/dispatch/step.h"
 
 #include "node/dispatch/borrow.h"
-#include "node/dispatch/gate.h"
+#include "node/dispatch/commit_wait.h"
 #include "node/dispatch/multishard_priv.h"
 
 static void run(struct step *s, struct worker *w)
@@ -27,7 +27,7 @@ static void run_in_place(struct conn *c, struct step *s, struct worker *owner)
     assert(worker_is_held(owner) && sched_is_empty(&owner->shard.sched));
     struct worker *w = c->worker;
     struct slab *own = slab_use(owner->shard.slab);
-    struct gate hold;
+    struct commit_wait hold;
     size_t start;
     hold.shards = 0;
     owner->running = c;
@@ -37,20 +37,20 @@ static void run_in_place(struct conn *c, struct step *s, struct worker *owner)
     if (owner != w) {
         owner->running = NULL;
         /* A very large commit can make the shard's replies wait for its WAL. */
-        gate_add(&hold, &owner->shard);
-    } else if (shard_gate(&w->shard) > c->gate_lsn) {
-        c->gate_lsn = shard_gate(&w->shard);
+        commit_wait_add(&hold, &owner->shard);
+    } else if (shard_commit_lsn(&w->shard) > c->commit_lsn) {
+        c->commit_lsn = shard_commit_lsn(&w->shard);
     }
     struct reply reply = conn__reply_begin(c, &start);
     finish(s, &reply);
-    gate_reply(c, &hold, &reply, start);
+    commit_wait_reply(c, &hold, &reply, start);
     if (w->borrowed != 0 && !borrow__keep(w)) borrow__give_back(w);
 }
 
 static bool run_held(struct conn *c, struct step *s)
 {
     struct worker *w = c->worker;
-    struct gate hold = {.shards = 0};
+    struct commit_wait hold = {.shards = 0};
     const char *why;
     size_t start;
     enum cross_ready ready = cross__begin(w, c, s->shards, s->writes, &why);
@@ -63,7 +63,7 @@ static bool run_held(struct conn *c, struct step *s)
     }
     struct reply reply = conn__reply_begin(c, &start);
     finish(s, &reply);
-    gate_reply(c, &hold, &reply, start);
+    commit_wait_reply(c, &hold, &reply, start);
     return true;
 }
 
@@ -81,7 +81,7 @@ static void run_granted(struct worker *w, void *arg, bool refused)
         run(s, w);
     worker_runs_for_nobody(w);
     worker_answer_took(s->ask, clock_ticks() - ticks);
-    worker_answer_gated(w, s->ask, shard_gate(&w->shard));
+    worker_answer_on_commit(w, s->ask, shard_commit_lsn(&w->shard));
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
 }
 

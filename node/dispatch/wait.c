@@ -123,7 +123,7 @@ static void run_here(struct worker *w, void *arg, bool refused)
         else
             shard_run(&w->shard, &j->q.rq, &reply);
         if (reply.errored) shard_count_error(&w->shard, w->part_reply.data, w->part_reply.len);
-        if (w->shard.gate_lsn > c->gate_lsn) c->gate_lsn = w->shard.gate_lsn;
+        if (w->shard.commit_lsn > c->commit_lsn) c->commit_lsn = w->shard.commit_lsn;
         assert(c->waits > 0);
         c->waits--;
         conn_answer(c, j->pend, buf_bytes(&w->part_reply));
@@ -162,7 +162,7 @@ static void run_peer(struct worker *w, void *arg, bool refused)
     assert(j->q.conn == NULL && w->part_reply.len == 0);
     if (refused) {
         struct reply reply = {.out = &w->part_reply, .proto = j->q.proto};
-        w->shard.gate_lsn = 0;
+        w->shard.commit_lsn = 0;
         shard_reply_refused(&reply, RC_NOMEM);
         answer__send(w, &j->q, &w->part_reply);
         if (j->q.block != NULL) {

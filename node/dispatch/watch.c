@@ -59,7 +59,7 @@ static void send_unwatch(struct worker *w, uint32_t to)
     if (numbers->len == 0) work->unwatch_on &= ~(UINT64_C(1) << to);
 }
 
-void watch__end_pass(struct worker *w)
+void watch__end_iteration(struct worker *w)
 {
     for (uint64_t left = work_of(w)->unwatch_on; left != 0; left &= left - 1)
         send_unwatch(w, (uint32_t)__builtin_ctzll(left));

@@ -69,7 +69,7 @@ static bool may_begin(const struct worker *w, const struct conn *c)
     if (!config.strict_order || c->unran > 0 || c->txns > 0 || c->returned_count > 0) return false;
     if (c->session.reply_mode != REPLY_ON || (c->flags & CONN_INSPECTED)) return false;
     /* A batch would wait for the disk. Single writes do not; see tell_ran() in answer.c. */
-    return !w->shard.gated;
+    return !w->shard.awaits_commit;
 }
 
 static uint32_t shard_of(const struct worker *w, const struct queued *q)
@@ -109,8 +109,8 @@ static void count_by_shard(const struct worker *w, const struct queued *q, uint3
 }
 
 /* Distributes the calls to their shards, keeping their order. */
-static void deal_calls(struct worker *w, const struct queued *q, uint32_t calls, struct deal *d,
-                       struct multishard_call *call, struct merge *m)
+static void distribute_calls(struct worker *w, const struct queued *q, uint32_t calls,
+                             struct deal *d, struct multishard_call *call, struct merge *m)
 {
     assert_slow(calls > 1 && calls <= WRITE_BATCH_CALLS_MAX && calls == m->elements);
     struct multishard_call *next[SHARDS_MAX] UNINITIALIZED;
@@ -147,7 +147,7 @@ bool write_batch__start(struct worker *w, struct conn *c, struct request *rq)
     if (backpressure__must_wait_for_parts(w, c, d.keys)) return true;
     struct multishard_call *call = arena_alloc(&w->args, calls * sizeof *call);
     struct merge *m = merge__new(SPREAD_GATHER, w->shard.count, calls, c->session.proto);
-    deal_calls(w, q, calls, &d, call, m);
+    distribute_calls(w, q, calls, &d, call, m);
     struct multishard_plan plan = {.rq = rq,
                                    .argv = d.argv,
                                    .argc = d.argc,

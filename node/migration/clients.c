@@ -141,7 +141,7 @@ uint32_t migration__count_missing(struct shard *s, struct bytes names)
 {
     assert(worker_is_held(node.workers[s->index]));
     uint32_t missing = 0;
-    for (struct bytes name; journal_unit_arg(&names, &name);) {
+    for (struct bytes name; journal_record_arg(&names, &name);) {
         struct db_key key = db_key(0, name);
         const struct record *r = db_peek(s->ks, &key);
         missing += r == NULL || record_expired(r, reactor_now_ms(&s->reactor));

@@ -202,12 +202,12 @@ static bool send_queue(struct driver *d, struct export_lane *lane, struct export
     for (uint64_t end = q->sent + q->unsent; q->sent < end;) {
         bool more;
         (void)pthread_mutex_lock(&lane->lock);
-        assert(q->sent + q->unsent == q->units.end && q->sent == q->units.begin);
-        struct bytes chunk = byte_window_view(&q->units, q->sent, SIZE_MAX, &more);
+        assert(q->sent + q->unsent == q->records.end && q->sent == q->records.begin);
+        struct bytes chunk = byte_window_view(&q->records, q->sent, SIZE_MAX, &more);
         add_import(d, "EFFECTS", chunk);
         q->sent += chunk.len;
         q->unsent -= chunk.len;
-        byte_window_trim(&q->units, q->sent);
+        byte_window_trim(&q->records, q->sent);
         (void)pthread_mutex_unlock(&lane->lock);
         slot_export.sent_bytes += chunk.len;
         d->unanswered++;

@@ -34,9 +34,9 @@ static void enqueue(struct export_lane *lane, struct export_queue *q,
         .opcode = head->opcode, .slot = head->slot, .engine = head->engine};
     if (slot_export.interrupted) return;
     (void)pthread_mutex_lock(&lane->lock);
-    assert(q->sent + q->unsent == q->units.end);
-    flow_backlog_add(&q->units, &plain, false, args, argc);
-    q->unsent = q->units.end - q->sent;
+    assert(q->sent + q->unsent == q->records.end);
+    flow_backlog_add(&q->records, &plain, false, args, argc);
+    q->unsent = q->records.end - q->sent;
     (void)pthread_mutex_unlock(&lane->lock);
 }
 
@@ -60,7 +60,7 @@ static void on_saved(struct shard_tap *t, const struct journal_head *head, bool 
     if (is_exported(head)) enqueue(lane, &lane->snapshot, head, args, argc);
 }
 
-static void on_restated(void *tap, uint8_t engine, const struct engine_unit *u)
+static void on_restated(void *tap, uint8_t engine, const struct engine_record *u)
 {
     const struct journal_head head = {.opcode = u->kind, .slot = u->slot, .engine = engine};
     on_saved(tap, &head, false, u->args, u->argc);
@@ -91,10 +91,10 @@ static enum rc begin_snapshot(struct worker *w)
     for (uint32_t i = 0; i < node.shards; i++) {
         struct export_lane *lane = export__lane(i);
         struct shard *s = &node.workers[i]->shard;
-        assert(!lane->tapped && lane->snapshot.units.end == 0 && lane->changes.units.end == 0);
+        assert(!lane->tapped && lane->snapshot.records.end == 0 && lane->changes.records.end == 0);
         lane->walk = (struct snap_effects){
-            .shard = s, .out.unit = on_saved, .slots = slot_export.slots, .with_engines = true};
-        lane->tap.unit = on_effect;
+            .shard = s, .out.record = on_saved, .slots = slot_export.slots, .with_engines = true};
+        lane->tap.record = on_effect;
         engines_restate(s, on_restated, &lane->walk.out);
         snap_effects_begin(&lane->walk);
         shard_tap_add(s, &lane->tap);
@@ -124,7 +124,7 @@ static bool lane_has_work(const struct worker *w)
 static void clear(struct export_queue *q)
 {
     assert(slot_export.stage == EXPORT_OVER);
-    byte_window_reset(&q->units, 0);
+    byte_window_reset(&q->records, 0);
     q->unsent = q->sent = 0;
 }
 
@@ -203,7 +203,7 @@ static void supervise(struct worker *w)
     if (slot_export.stage == EXPORT_OVER) finish();
 }
 
-static void pass_end(struct worker *w)
+static void iteration_end(struct worker *w)
 {
     const struct migration_worker *s = migration__of(w);
     if (lane_has_work(w)) step_lane(w);
@@ -230,6 +230,6 @@ static bool owes(const struct worker *w)
 const struct worker_part migration_export_part = {.state_bytes = sizeof(struct export_lane),
                                                   .cluster_only = true,
                                                   .open = open_part,
-                                                  .pass_end = pass_end,
+                                                  .iteration_end = iteration_end,
                                                   .pending = lane_has_work,
                                                   .owes = owes};

@@ -10,7 +10,7 @@
 #include "shard/snapshot/effects.h"
 
 struct export_queue {
-    struct byte_window units;
+    struct byte_window records;
     uint64_t sent;
     _Atomic uint64_t unsent; /* May be read without the lock. */
 };

@@ -17,7 +17,7 @@
 
 /* Checks the argument count. Most effects have the same arguments as their commands; opcode.def
  * describes the exceptions. */
-static bool has_arguments(const struct shard *s, const struct journal_unit *u)
+static bool has_arguments(const struct shard *s, const struct journal_record *u)
 {
     if (u->opcode == OP_EFFECT || u->opcode == OP_XGROUP) return u->argc >= 3;
     if (u->opcode == OP_XCLAIM) return u->argc >= 4;
@@ -28,7 +28,7 @@ static bool has_arguments(const struct shard *s, const struct journal_unit *u)
 }
 
 /* Validates a record. The replay code trusts its input, but these records come from a client. */
-static bool is_well_formed(const struct shard *s, const struct journal_unit *u)
+static bool is_well_formed(const struct shard *s, const struct journal_record *u)
 {
     if (u->argc == 0 || !has_arguments(s, u)) return false;
     bool all_are_keys = u->opcode == OP_DEL || u->opcode == OP_RENAME;
@@ -43,12 +43,12 @@ static enum rc apply(struct shard *s, uint32_t opcode, uint16_t slot, const stru
                      struct buf *why)
 {
     assert(slot < SLOT_COUNT && slot_shard(slot, s->count) == s->index);
-    const struct journal_unit u = {.args = (const void *)args->data,
-                                   .argc = (uint32_t)(args->len / sizeof(struct bytes)),
-                                   .opcode = opcode,
-                                   .slot = slot,
-                                   .log = (uint16_t)s->index,
-                                   .logs = (uint16_t)s->count};
+    const struct journal_record u = {.args = (const void *)args->data,
+                                     .argc = (uint32_t)(args->len / sizeof(struct bytes)),
+                                     .opcode = opcode,
+                                     .slot = slot,
+                                     .log = (uint16_t)s->index,
+                                     .logs = (uint16_t)s->count};
     bool marks = cdc_marks_moves();
     temporal_pause(s, true);
     if (marks) cdc_mark_move(s, slot, true);
@@ -64,27 +64,27 @@ static bool is_well_formed_entry(const struct shard *s, struct bytes encoded)
     struct entry *e = entry_decode(encoded);
     struct bytes arg;
     if (e == NULL) return false;
-    struct journal_unit effect = {.opcode = e->opcode, .argc = 1};
+    struct journal_record effect = {.opcode = e->opcode, .argc = 1};
     for (uint32_t at = 0; entry_next_arg(e, &at, &arg);)
         effect.argc++;
     entry_free(e);
     return effect_is_of_key(effect.opcode) && has_arguments(s, &effect);
 }
 
-bool migration_is_well_formed(const struct shard *s, const struct journal_unit *u)
+bool migration_is_well_formed(const struct shard *s, const struct journal_record *u)
 {
     return u->engine == 0 ? is_well_formed(s, u)
                           : u->argc == 2 && is_well_formed_entry(s, u->args[1]);
 }
 
-static enum rc apply_history(struct shard *s, const struct journal_unit_raw *raw,
+static enum rc apply_history(struct shard *s, const struct journal_record_raw *raw,
                              const struct buf *args)
 {
     assert(raw->engine == ENGINE_ID(temporal));
-    const struct engine_unit u = {.kind = raw->opcode,
-                                  .slot = raw->slot,
-                                  .args = (const void *)args->data,
-                                  .argc = (uint32_t)(args->len / sizeof(struct bytes))};
+    const struct engine_record u = {.kind = raw->opcode,
+                                    .slot = raw->slot,
+                                    .args = (const void *)args->data,
+                                    .argc = (uint32_t)(args->len / sizeof(struct bytes))};
     if (u.kind == TEMPORAL_ENTRY && (u.argc != 2 || !is_well_formed_entry(s, u.args[1])))
         return RC_CORRUPT;
     return temporal_import(s, &u);
@@ -95,35 +95,35 @@ static enum rc apply_history(struct shard *s, const struct journal_unit_raw *raw
 struct delivery {
     struct topo_id id;
     bool sync;
-    struct buf units;
+    struct buf records;
 };
 
-static bool is_expected(const struct journal_unit_raw *u, const uint8_t *states)
+static bool is_expected(const struct journal_record_raw *u, const uint8_t *states)
 {
     bool staged = u->slot < SLOT_COUNT && states[u->slot] >= SLOT_STAGED;
     if (u->flags == 0) return staged && effect_is_of_key(u->opcode);
-    return u->flags == UNIT_ENGINE && u->engine == ENGINE_ID(temporal) &&
+    return u->flags == RECORD_ENGINE && u->engine == ENGINE_ID(temporal) &&
            (staged || u->slot == JOURNAL_SLOT_ALL);
 }
 
 /* Every shard reads all the records and applies those of its own slots. */
-enum rc migration__apply_units(struct shard *s, const uint8_t *states, struct bytes units,
-                               struct buf *why)
+enum rc migration__apply_records(struct shard *s, const uint8_t *states, struct bytes records,
+                                 struct buf *why)
 {
     struct buf args = {.tag = MEM_CLUSTER};
-    struct journal_unit_raw u;
-    enum rc rc = shard_may_run(s, CMD_WRITE | CMD_DENYOOM, units.len);
+    struct journal_record_raw u;
+    enum rc rc = shard_may_run(s, CMD_WRITE | CMD_DENYOOM, records.len);
     if (rc != RC_OK) return rc;
     shard_tx_begin(s, 0, 0);
-    for (size_t at = 0; at < units.len && rc == RC_OK; at += u.bytes) {
-        if (journal_unit_decode(units.data + at, units.len - at, &u) != RC_OK ||
+    for (size_t at = 0; at < records.len && rc == RC_OK; at += u.bytes) {
+        if (journal_record_decode(records.data + at, records.len - at, &u) != RC_OK ||
             !is_expected(&u, states)) {
             rc = RC_CORRUPT;
             break;
         }
         if (u.slot != JOURNAL_SLOT_ALL && slot_shard(u.slot, s->count) != s->index) continue;
         args.len = 0;
-        for (struct bytes arg; journal_unit_arg(&u.args, &arg);)
+        for (struct bytes arg; journal_record_arg(&u.args, &arg);)
             buf_add(&args, &arg, sizeof arg);
         if (u.args.len > 0)
             rc = RC_CORRUPT;
@@ -148,11 +148,11 @@ static void deliver(struct worker *w, void *arg, struct buf *error)
     } else if (s->map->groups[s->group].mode == TOPO_SYNC_FSYNC && w->shard.journal == NULL) {
         buf_addf(error, DURABILITY_NEEDS_LOG);
     } else if (!d->sync) {
-        enum rc rc = migration__apply_units(&w->shard, s->state, buf_bytes(&d->units), error);
-        if (rc == RC_OK && w->index == 0) checkpoint_imported_bytes += d->units.len;
+        enum rc rc = migration__apply_records(&w->shard, s->state, buf_bytes(&d->records), error);
+        if (rc == RC_OK && w->index == 0) checkpoint_imported_bytes += d->records.len;
         if (rc != RC_OK && error->len == 0) buf_addf(error, "%s", rc_text(rc));
     } else if (w->shard.journal != NULL) {
-        shard_pass_end(&w->shard);
+        shard_end_iteration(&w->shard);
         journal_sync_now(w->shard.journal);
     }
 }
@@ -168,13 +168,13 @@ static void delivered(struct call *c, void *arg, const struct bytes *errors, uin
         reply_errorf(c->reply, "ERR %.*s", (int)errors[i].len, (const char *)errors[i].data);
     else
         reply_ok(c->reply);
-    buf_free(&d->units);
+    buf_free(&d->records);
     mem_free(MEM_CLUSTER, d, sizeof *d);
 }
 
 void migration__run_import(struct call *c)
 {
-    struct delivery d = {.sync = bytes_is(c->argv[3], "sync"), .units.tag = MEM_CLUSTER};
+    struct delivery d = {.sync = bytes_is(c->argv[3], "sync"), .records.tag = MEM_CLUSTER};
     uint64_t version = 0;
     if (!topo_id_parse(c->argv[2], &d.id) ||
         !(d.sync ? num_parse_u64(c->argv[4], &version) : bytes_is(c->argv[3], "effects"))) {
@@ -182,7 +182,7 @@ void migration__run_import(struct call *c)
     } else if (!migration__ready(version) || (d.sync && cluster_definitions.pending)) {
         reply_error(c->reply, "TRYAGAIN This node is not ready for that step of the migration");
     } else {
-        if (!d.sync) buf_add_bytes(&d.units, c->argv[4]);
+        if (!d.sync) buf_add_bytes(&d.records, c->argv[4]);
         worker_everywhere(c, deliver, delivered,
                           memcpy(mem_alloc(MEM_CLUSTER, sizeof d), &d, sizeof d));
     }

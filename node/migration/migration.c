@@ -138,7 +138,7 @@ static void leave_old_map(struct conn *c, void *before)
     migration__begin_drain(c);
 }
 
-static void pass_begin(struct worker *w)
+static void iteration_begin(struct worker *w)
 {
     struct migration_worker *s = migration__of(w);
     if (likely(s->map == w->map) || w->map == NULL) return;
@@ -180,7 +180,7 @@ static void go_on(struct worker *w)
     if (s->hide_due) migration__hide_departed(w);
 }
 
-static void pass_end(struct worker *w)
+static void iteration_end(struct worker *w)
 {
     if (migration__of(w)->clients != NULL) go_on(w);
     if (!migration__may_purge(w)) return;
@@ -230,9 +230,9 @@ const struct worker_part migration_part = {.state_bytes = sizeof(struct migratio
                                            .cluster_only = true,
                                            .open = open_part,
                                            .enter_cluster = enter_cluster,
-                                           .pass_begin = pass_begin,
+                                           .iteration_begin = iteration_begin,
                                            .go_on = go_on,
-                                           .pass_end = pass_end,
+                                           .iteration_end = iteration_end,
                                            .pending = pending,
                                            .cron = cron,
                                            .conn_closed = migration__client_closed,

@@ -32,6 +32,6 @@ bool migration_is_migrating(const struct worker *w, uint16_t slot);
 const char *migration_refuses_script(struct worker *w, const struct request *rq);
 
 /* Validates a WAL record received from a client: an effect on a key, or a history entry. */
-bool migration_is_well_formed(const struct shard *s, const struct journal_unit *u);
+bool migration_is_well_formed(const struct shard *s, const struct journal_record *u);
 
 #endif

@@ -104,8 +104,8 @@ void migration__hide_departed(struct worker *w);
 
 /* ---- Applying imported records and purging leftover keys (import.c). */
 /* Applies the source's records to this shard. `states` has an enum slot_state for each slot. */
-MUST_CHECK enum rc migration__apply_units(struct shard *s, const uint8_t *states,
-                                          struct bytes units, struct buf *why);
+MUST_CHECK enum rc migration__apply_records(struct shard *s, const uint8_t *states,
+                                            struct bytes records, struct buf *why);
 void migration__run_import(struct call *c);
 /* Finds the slots to purge. Call it after adopting a new map. */
 void migration__find_stale(struct worker *w);

@@ -241,7 +241,7 @@ static void end_claims(struct client *client, uint64_t now_ms)
     }
 }
 
-static void pass_end(struct worker *w)
+static void iteration_end(struct worker *w)
 {
     struct offload *o = offload_of(w);
     struct reactor *r = &w->shard.reactor;
@@ -326,7 +326,7 @@ const struct worker_part offload_part = {.state_bytes = sizeof(struct offload),
                                          .only_if = &tier_settings.enabled,
                                          .open = open_tier,
                                          .go_on = go_on,
-                                         .pass_end = pass_end,
+                                         .iteration_end = iteration_end,
                                          .pending = pending,
                                          .conn_closed = conn_closed,
                                          .conn_may_move = conn_may_move,

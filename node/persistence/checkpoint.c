@@ -148,7 +148,7 @@ static void save_library(void *log, struct bytes text)
     journal_append(log, &head, &text, 1);
 }
 
-static void save_unit(void *log, uint8_t engine, const struct engine_unit *u)
+static void save_record(void *log, uint8_t engine, const struct engine_record *u)
 {
     const struct journal_head head = {
         .opcode = u->kind, .slot = u->slot, .db = u->db, .engine = engine};
@@ -165,11 +165,11 @@ static enum rc cut_logs(struct worker *leader)
     atomic_store(&run.rc, RC_OK);
     for (uint32_t i = 0; i < node.shards; i++) {
         struct worker *w = node.workers[i];
-        shard_pass_end(&w->shard);
+        shard_end_iteration(&w->shard);
         snap_checkpoint_begin(part_of(w), run.cp);
         FOR_PARTS(p, checkpoint)
         p->checkpoint(w, part_of(w)->log);
-        engines_restate(&w->shard, save_unit, part_of(w)->log);
+        engines_restate(&w->shard, save_record, part_of(w)->log);
     }
     script_each_library(save_library, part_of(node.workers[0])->log);
     run.cut_bytes = log_bytes();

@@ -23,7 +23,7 @@
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
 #include "node/persistence/dump_file.h"
-#include "node/persistence/dump_unit.h"
+#include "node/persistence/dump_record.h"
 #include "node/persistence/saving.h"
 #include "node/text.h"
 #include "shard/base/cpu.h"
@@ -301,12 +301,12 @@ static enum rc begin_walks(struct worker *leader)
     buf_init(&run.libraries, MEM_EXEC);
     script_save_libraries(&run.libraries);
     /* This state is the same on all shards, so one shard's copy suffices. */
-    engines_restate(&leader->shard, dump_unit_write, &run.libraries);
+    engines_restate(&leader->shard, dump_record_write, &run.libraries);
     int64_t now_ms = reactor_now_ms(&leader->shard.reactor);
     for (uint32_t i = 0; i < node.shards; i++) {
         snap_dump_init(&run.out[i], now_ms);
         run.out[i].out.wants = is_data;
-        run.out[i].out.engine_unit = dump_unit_write;
+        run.out[i].out.engine_record = dump_record_write;
     }
     bool keeps_expired = run.sink != NULL || temporal_is_on(&leader->shard);
     if (run.sink != NULL) run.sink->begin(&run.libraries, run.out);

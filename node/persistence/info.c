@@ -83,7 +83,7 @@ void aof_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "journal_lsn", j->lsn);
     info_u64(w, "journal_durable_lsn", j->durable_lsn);
     info_u64(w, "journal_frames", j->frames);
-    info_u64(w, "journal_units", j->units);
+    info_u64(w, "journal_units", j->records);
     info_u64(w, "journal_syncs", j->syncs);
     info_u64(w, "journal_segments", j->segments);
     info_u64(w, "journal_last_sync_usec", j->last_sync_us);

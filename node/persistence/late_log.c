@@ -5,7 +5,7 @@
 #include <unistd.h>
 
 #include "node/config/config.h"
-#include "node/dispatch/gate.h"
+#include "node/dispatch/commit_wait.h"
 #include "node/persistence/checkpoint.h"
 #include "node/persistence/dump.h"
 #include "node/persistence/log_check.h"
@@ -128,14 +128,15 @@ static const struct saving ending = {.begin = take_logs, .failed = cannot_end};
 static bool is_waited_for(const struct worker *w)
 {
     const struct shard *s = &w->shard;
-    return s->gated || s->tail.unfinished || gate_holds(w) || journal_makes_wait(s->journal);
+    return s->awaits_commit || s->tail.unfinished || commit_wait_holds(w) ||
+           journal_makes_wait(s->journal);
 }
 
 /* Clears the LSN that the connection waits for, which would be wrong in a later WAL. */
-static void forget_gate(struct conn *c, void *ctx)
+static void forget_commit_wait(struct conn *c, void *ctx)
 {
     (void)ctx;
-    c->gate_lsn = 0;
+    c->commit_lsn = 0;
 }
 
 static enum rc take_logs(struct worker *leader)
@@ -143,7 +144,7 @@ static enum rc take_logs(struct worker *leader)
     (void)leader;
     for (uint32_t i = 0; i < node.shards; i++) {
         struct worker *w = node.workers[i];
-        shard_pass_end(&w->shard);
+        shard_end_iteration(&w->shard);
         /* Leave `appendfsync always`, under which some reply would always be waiting. */
         worker__set_policy(w, JOURNAL_EVERYSEC);
         if (is_waited_for(w)) return RC_AGAIN;
@@ -153,7 +154,7 @@ static enum rc take_logs(struct worker *leader)
         struct journal *j = w->shard.journal;
         shard_set_journal(&w->shard, NULL, false);
         journal_tail_close(&w->shard.tail);
-        worker_each_conn(w, forget_gate, NULL);
+        worker_each_conn(w, forget_commit_wait, NULL);
         late.ending[i] = journal_switch_off(j) == RC_AGAIN ? j : NULL;
     }
     late.set = node.journal_set;

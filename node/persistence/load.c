@@ -299,11 +299,11 @@ static void on_pause_tick(struct timer *t)
     reactor_arm(p->reactor, t, TICK_MS);
 }
 
-void load_pause(struct worker *w, uint64_t units)
+void load_pause(struct worker *w, uint64_t records)
 {
     int64_t delay = config.key_load_delay;
     if (delay == 0) return;
-    uint64_t us = delay > 0 ? units * (uint64_t)delay : units / (uint64_t)-delay;
+    uint64_t us = delay > 0 ? records * (uint64_t)delay : records / (uint64_t)-delay;
     uint64_t until_ns = clock_mono_ns(&clock_real) + us * 1000;
     struct pause p = {.tick = {.fire = on_pause_tick}, .reactor = &w->shard.reactor};
     reactor_arm(p.reactor, &p.tick, TICK_MS);
@@ -327,11 +327,11 @@ static enum rc replay_all(struct worker *w, struct shard_replay *p, struct buf *
     enum rc rc = RC_OK;
     bool more = true;
     while (rc == RC_OK && more && !atomic_load(&node.stopping)) {
-        uint64_t units = shard_replay_units(p);
+        uint64_t records = shard_replay_records(p);
         rc = shard_replay_step(p, SLICE_US, &more, why);
         atomic_store_explicit(&w->replayed_bytes, shard_replay_bytes(p), memory_order_relaxed);
         reactor_turn(&w->shard.reactor, false);
-        load_pause(w, shard_replay_units(p) - units);
+        load_pause(w, shard_replay_records(p) - records);
     }
     return rc;
 }
@@ -345,7 +345,7 @@ static bool replay(struct worker *w)
     enum rc rc = shard_replay_begin(&w->shard, node.journal_set, &p);
     if (rc == RC_OK) {
         rc = replay_all(w, p, &why);
-        atomic_fetch_add(&node.load.units, shard_replay_units(p));
+        atomic_fetch_add(&node.load.records, shard_replay_records(p));
         shard_replay_end(p);
     }
     if (rc != RC_OK && !atomic_load(&node.stopping)) {

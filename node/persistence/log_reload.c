@@ -38,10 +38,11 @@ static enum rc replay(struct shard *s, struct journal_set *set)
 static enum rc reload_shard(struct shard *s, struct journal_set *set)
 {
     struct slab *own = slab_use(s->slab);
-    const struct journal_unit flush = {.opcode = OP_FLUSHALL, .slot = JOURNAL_SLOT_ALL, .logs = 1};
+    const struct journal_record flush = {
+        .opcode = OP_FLUSHALL, .slot = JOURNAL_SLOT_ALL, .logs = 1};
     temporal_reset(s);
     /* Run FLUSHALL as a record, so that engines drop their state too. */
-    enum rc rc = shard_run_unit(s, flush) ? replay(s, set) : RC_CORRUPT;
+    enum rc rc = shard_run_record(s, flush) ? replay(s, set) : RC_CORRUPT;
     temporal_start(s);
     (void)slab_use(own);
     return rc;
@@ -68,7 +69,7 @@ static bool write_all(void)
     bool all = true;
     for (uint32_t i = 0; i < node.shards; i++) {
         struct shard *s = &node.workers[i]->shard;
-        shard_pass_end(s);
+        shard_end_iteration(s);
         all &= journal_safe_lsn(s->journal) == journal_lsn(s->journal);
     }
     return all;

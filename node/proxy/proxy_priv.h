@@ -225,9 +225,9 @@ void foreign__run_dbsize(struct call *c);
 /* ---- Splitting a multi-key command by slot (split.c). */
 /* Assigns element k of the reply to the fragment for `slot`, creating it if necessary, and
  * returns that fragment. */
-struct fragment *split__deal(struct proxy_job *j, uint32_t k, uint16_t slot);
-/* Resets the scratch table. Call it after the last split__deal(). */
-void split__dealt(struct proxy_job *j);
+struct fragment *split__distribute(struct proxy_job *j, uint32_t k, uint16_t slot);
+/* Resets the scratch table. Call it after the last split__distribute(). */
+void split__distributed(struct proxy_job *j);
 bool split__is_possible(const struct request *rq);
 void split__by_slot(struct conn *c, const struct request *rq);
 

@@ -18,7 +18,7 @@ bool split__is_possible(const struct request *rq)
     return merge_of(rq->spec) != NULL && rq->spec->keys.first == 1 && rq->spec->keys.last < 0;
 }
 
-struct fragment *split__deal(struct proxy_job *j, uint32_t k, uint16_t slot)
+struct fragment *split__distribute(struct proxy_job *j, uint32_t k, uint16_t slot)
 {
     assert(k < j->keys && slot < SLOT_COUNT);
     struct proxy_worker *pw = part_state(j->client->worker, proxy);
@@ -34,7 +34,7 @@ struct fragment *split__deal(struct proxy_job *j, uint32_t k, uint16_t slot)
     return &j->fragments[j->fragment_of[k]];
 }
 
-void split__dealt(struct proxy_job *j)
+void split__distributed(struct proxy_job *j)
 {
     struct proxy_worker *pw = part_state(j->client->worker, proxy);
     for (uint32_t i = 0; i < j->count; i++)
@@ -62,8 +62,8 @@ void split__by_slot(struct conn *c, const struct request *rq)
     struct proxy_job *j = job__new(c, 0, merge_of(rq->spec));
     j->keys = (rq->argc - 1 - trailing) / step;
     for (uint32_t k = 0; k < j->keys; k++)
-        split__deal(j, k, slot_of_key(rq->argv[1 + k * step]))->keys++;
-    split__dealt(j);
+        split__distribute(j, k, slot_of_key(rq->argv[1 + k * step]))->keys++;
+    split__distributed(j);
     for (struct fragment *f = j->fragments; f < j->fragments + j->count; f++) {
         f->commands = 1;
         buf_addf(&f->request, "*%u\r\n", 1 + f->keys * step + trailing);

@@ -102,12 +102,12 @@ struct dealer {
     uint16_t slot;
 };
 
-static void deal_queued(struct conn *c, const struct request *rq, void *ctx)
+static void distribute_queued(struct conn *c, const struct request *rq, void *ctx)
 {
     struct dealer *d = ctx;
     uint16_t slot = route__slot(c->worker, rq);
     if (slot != NO_SLOT) d->slot = slot;
-    struct fragment *f = split__deal(d->job, d->dealt++, d->slot);
+    struct fragment *f = split__distribute(d->job, d->dealt++, d->slot);
     if (f->commands == 0) add_word(f, "MULTI");
     fragment__add_command(f, rq->argv, rq->argc);
 }
@@ -117,8 +117,8 @@ static void split_exec(struct conn *c, const struct request *rq, const struct su
 {
     struct proxy_job *j = job__new(c, JOB_UNWATCH | s->user_flags, replies__by_key);
     j->keys = s->commands;
-    multi_each_of_exec(c, rq, deal_queued, &(struct dealer){.job = j, .slot = s->first_slot});
-    split__dealt(j);
+    multi_each_of_exec(c, rq, distribute_queued, &(struct dealer){.job = j, .slot = s->first_slot});
+    split__distributed(j);
     for (uint32_t i = 0; i < j->count; i++)
         add_word(&j->fragments[i], "EXEC");
     j->client->wrote |= s->writes;

@@ -91,7 +91,7 @@ static void hear(struct worker *w, struct bytes lines)
         conn_push_here(w->conns[e->with], lines);
 }
 
-static void end_pass(struct worker *w)
+static void end_iteration(struct worker *w)
 {
     struct buf *lines = &monitors_of(w)->lines;
     if (likely(lines->len == 0)) return;
@@ -188,7 +188,7 @@ static void describe(const struct conn *c, struct conn_traits *t)
 
 const struct worker_part monitor_part = {.state_bytes = sizeof(struct monitors),
                                          .open = open_part,
-                                         .pass_end = end_pass,
+                                         .iteration_end = end_iteration,
                                          .conn_closed = monitor_leave,
                                          .close = close_part,
                                          .admit[ADMIT_MONITOR] = admit,

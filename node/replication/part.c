@@ -73,7 +73,7 @@ __attribute__((noinline)) static void see_to_due(struct worker *w)
     if (due & WAKE_REPLICAS) replicas_send(w);
 }
 
-static void end_pass(struct worker *w)
+static void end_iteration(struct worker *w)
 {
     if (unlikely(pending(w))) see_to_due(w);
 }
@@ -123,7 +123,7 @@ static void describe(const struct conn *c, struct conn_traits *t)
 
 const struct worker_part replication_part = {.state_bytes = sizeof(uint32_t),
                                              .open = open_part,
-                                             .pass_end = end_pass,
+                                             .iteration_end = end_iteration,
                                              .pending = pending,
                                              .cron = cron,
                                              .conn_closed = replicas_forget,

@@ -1,12 +1,12 @@
 /* The WS command. Subcommands that change the catalog of workspaces run on every shard as one
  * transaction. Those that read it run on the connection's worker, against that shard's copy. */
 #include "engines/search/aggregate/cursors.h"
-#include "engines/search/units.h"
+#include "engines/search/records.h"
 #include "engines/temporal/temporal.h"
 #include "node/commands.h"
 #include "node/workspace/workspace_priv.h"
 
-#define UNITS_BYTES 512u /* WAL space for one change of the catalog. */
+#define RECORDS_BYTES 512u /* WAL space for one change of the catalog. */
 /* Buckets purged before WS DROP replies: about 10,000 keys per shard. */
 #define DROP_FIRST_BUCKETS 2048u
 
@@ -62,7 +62,7 @@ static void run_create(struct exec *x)
     const char *error = workspace_parse(x->argv + 2, x->argc - 2, &def);
     if (error != NULL || def.scope.len == 0) {
         reply_error(x->reply, error != NULL ? error : WORKSPACE_BAD_ID);
-    } else if (exec_reserve(x, UNITS_BYTES)) {
+    } else if (exec_reserve(x, RECORDS_BYTES)) {
         struct workspace *was = workspace_find(x->shard, scope_bytes(&def.scope));
         bool was_dropped = was != NULL && was->state == WORKSPACE_DROPPED;
         exec_log_group_begin(x);
@@ -82,7 +82,7 @@ static void run_quota(struct exec *x)
     const char *error = workspace_parse_quotas(x->argv + 3, x->argc - 3, &def);
     if (error != NULL) {
         reply_error(x->reply, error);
-    } else if (exec_reserve(x, UNITS_BYTES)) {
+    } else if (exec_reserve(x, RECORDS_BYTES)) {
         if (def.quota[QUOTA_OPS] != ws->def.quota[QUOTA_OPS]) ws->totals->ops_until_ns = 0;
         workspace_put(x, &def, WORKSPACE_ACTIVE);
         stat_bump(&x->shard->stats.dirty, 1);
@@ -93,7 +93,7 @@ static void run_quota(struct exec *x)
 static void run_drop(struct exec *x)
 {
     struct workspace *ws = find(x->shard, x->argv[2], false, x->reply);
-    if (ws == NULL || !exec_reserve(x, UNITS_BYTES)) return;
+    if (ws == NULL || !exec_reserve(x, RECORDS_BYTES)) return;
     struct workspace_definition def = ws->def;
     exec_log_group_begin(x);
     workspace_put(x, &def, WORKSPACE_DROPPED);

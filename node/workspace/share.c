@@ -2,7 +2,7 @@
  * is alone may use all of it.
  *
  * A slow command is charged by the shard that ran it, and the workspace's next requests wait
- * until its share has paid that off. For fast commands, a worker runs only PASS_COMMANDS per
+ * until its share has paid that off. For fast commands, a worker runs only ITERATION_COMMANDS per
  * workspace and loop iteration. Waiting connections queue on their worker. */
 #include "node/admin/slowlog.h"
 #include "node/dispatch/dispatch.h"
@@ -14,9 +14,9 @@
 #define DEBT_NS_MAX (15000 * MS_NS)
 /* A workspace counts as active for this long after its last request. */
 #define ACTIVE_NS (1000 * MS_NS)
-#define PASS_COMMANDS 96u
+#define ITERATION_COMMANDS 96u
 /* Limits the pending input of the connections that one loop iteration resumes. */
-#define PASS_BYTES (8u << 10)
+#define ITERATION_BYTES (8u << 10)
 
 uint32_t workspace__time_share;
 
@@ -104,10 +104,10 @@ bool workspace__has_turn(struct conn *c, struct workspace *ws)
     struct worker *w = c->worker;
     struct reactor *r = &w->shard.reactor;
     note_request(ws->totals, r->mono_ns);
-    if (ws->pass != r->turns) ws->pass_commands = 0;
+    if (ws->pass != r->turns) ws->iteration_commands = 0;
     ws->pass = r->turns;
     if (!is_in_debt(ws, r->mono_ns) &&
-        (++ws->pass_commands <= PASS_COMMANDS || !has_neighbour(ws->totals, r->mono_ns)))
+        (++ws->iteration_commands <= ITERATION_COMMANDS || !has_neighbour(ws->totals, r->mono_ns)))
         return true;
     struct workspace_worker *own = part_state(w, workspace);
     struct binding *b = workspace__binding(c);
@@ -137,9 +137,9 @@ bool workspace__give_turns(struct task *t, uint32_t budget_us)
         struct conn *c = waiting[i];
         if (c == NULL) continue;
         const struct workspace *ws =
-            bytes < PASS_BYTES ? workspace_find(own->shard, workspace_scope(c)) : NULL;
-        if (bytes >= PASS_BYTES || (ws != NULL && is_in_debt(ws, r->mono_ns))) {
-            more |= bytes >= PASS_BYTES;
+            bytes < ITERATION_BYTES ? workspace_find(own->shard, workspace_scope(c)) : NULL;
+        if (bytes >= ITERATION_BYTES || (ws != NULL && is_in_debt(ws, r->mono_ns))) {
+            more |= bytes >= ITERATION_BYTES;
             waiting[kept++] = c;
             continue;
         }

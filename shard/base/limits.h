@@ -13,10 +13,10 @@
 #define STRING_BYTES_MAX (UINT32_MAX - 4096u) /* lengths of blobs are u32 in the record */
 
 /* One event-loop iteration of a shard. */
-#define PASS_CONN_BYTES_MAX (64u << 10)
-#define PASS_CONN_COMMANDS_MAX 512u
-#define PASS_COMMANDS_MAX 4096u /* flat request array of one pass */
-#define PASS_BUDGET_US 1000u
+#define ITERATION_CONN_BYTES_MAX (64u << 10)
+#define ITERATION_CONN_COMMANDS_MAX 512u
+#define ITERATION_COMMANDS_MAX 4096u /* flat request array of one pass */
+#define ITERATION_BUDGET_US 1000u
 #define TASK_SLICE_US 50u
 #define OUT_PAUSE_BYTES (1u << 20) /* of unsent output of a connection: then memory is looked at */
 #define OUT_RESUME_BYTES (256u << 10)

@@ -3,7 +3,7 @@
  *     if (planted(SKIP_LOCK)) …
  *
  * Without MOON_TEST planted() is the constant false: nothing of it is in a release. With it, a node plants what
- * MOON_PLANT names (`MOON_PLANT=skip-lock,own-gate`), unit tests and simulations call plant(). */
+ * MOON_PLANT names (`MOON_PLANT=skip-lock,own-wal-only`), unit tests and simulations call plant(). */
 #ifndef MOON_BASE_PLANTED_H
 #define MOON_BASE_PLANTED_H
 
@@ -13,21 +13,21 @@
 // clang-format off
 #define PLANTS(X) \
     X(LONE_WITHOUT_TICKET, "lone-without-ticket", "lone commands that wait inherit no ticket") \
-    X(SKIP_LOCK, "skip-lock", "the first key of a part gets no intent") \
+    X(SKIP_LOCK, "skip-lock", "the first key of a part gets no key lock") \
     X(RUN_BEFORE_GRANT, "run-before-grant", "a part runs when it is granted, not when all are") \
-    X(LEAVE_EARLY, "leave-early", "intents go when they are granted, before the part runs") \
+    X(LEAVE_EARLY, "leave-early", "key locks go when they are granted, before the part runs") \
     X(SERVE_BEHIND, "serve-behind", "who serves a key goes behind those that wait") \
     X(NEVER_RECALL, "never-recall", "what was granted is not taken back for a smaller ticket") \
     X(RECALL_BEGUN, "recall-begun", "a grant is taken back although all shards have granted") \
     X(OVERTAKE_OWN, "overtake-own", "a transaction goes before its connection's own commands") \
     X(COLLECT_UNCHECKED, "collect-unchecked", "reads of several shards do not look whether anything has changed") \
-    X(COLLECT_BLIND, "collect-blind", "reads of several shards look past intents") \
-    X(INTENT_UNSTAMPED, "intent-unstamped", "exclusive intents stamp no key") \
+    X(COLLECT_BLIND, "collect-blind", "reads of several shards look past key locks") \
+    X(LOCK_UNSTAMPED, "lock-unstamped", "exclusive key locks stamp no key") \
     X(NO_LEASE, "no-lease", "a primary serves without a lease of its replicas") \
     X(ACK_EARLY, "ack-early", "replies of a sync group do not wait for its replicas") \
     X(SNAPSHOT_ONLY, "snapshot-only", "a slot migration drops the changes that follow its snapshot") \
     X(INDEX_SKIPS, "index-skips", "a search index overlooks some new keys") \
-    X(OWN_GATE, "own-gate", "replies wait for the end of their own log, not for the cut") \
+    X(OWN_WAL_ONLY, "own-wal-only", "replies wait for the end of their own log, not for the cut") \
     X(LOSE_PART, "lose-part", "recovery loses a part of a transaction now and then") \
     X(KEEP_HALVES, "keep-halves", "recovery replays transactions that lack a part") \
     X(SAME_GENERATION, "same-generation", "a start after an unclean end goes on in its generation") \

@@ -270,7 +270,7 @@ static void run_reload(struct exec *x)
         return;
     }
     buf_init(&l.payload, MEM_EXEC);
-    quiet.replay = REPLAY_UNIT | REPLAY_UNLOGGED | REPLAY_UNSTAMPED;
+    quiet.replay = REPLAY_RECORD | REPLAY_UNLOGGED | REPLAY_UNSTAMPED;
     quiet.now_ms = 0;
     for (uint32_t db = 0; db < x->databases && ok; db++)
         ok = reload_db(&l, (uint8_t)db);

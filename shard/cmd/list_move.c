@@ -4,7 +4,7 @@
 #include "shard/exec/exec.h"
 #include "shard/types/list.h"
 
-#define UNIT_ELEMENTS 128u
+#define RECORD_ELEMENTS 128u
 #define ELEMENT_LOG_BYTES 16u
 
 struct move {
@@ -64,7 +64,7 @@ static size_t copy_elements(struct exec *x, const struct record *source, struct 
         m->elements[reverses ? m->count - 1 - i : i] = bytes_view(copy, element.len);
         bytes += element.len + ELEMENT_LOG_BYTES;
     }
-    return bytes + (m->count / UNIT_ELEMENTS + 2) * (x->argv[1].len + x->argv[2].len + 64);
+    return bytes + (m->count / RECORD_ELEMENTS + 2) * (x->argv[1].len + x->argv[2].len + 64);
 }
 
 static struct bytes pushed_element(const struct move *m, uint64_t i)
@@ -88,7 +88,7 @@ static bool push_all(struct exec *x, struct change *c, const struct move *m)
 
 static void log_push(struct exec *x, const struct change *c, const struct move *m)
 {
-    struct bytes args[1 + UNIT_ELEMENTS] = {c->key.name};
+    struct bytes args[1 + RECORD_ELEMENTS] = {c->key.name};
     for (uint64_t i = 0; i < m->count;) {
         uint32_t argc = 1;
         while (i < m->count && argc < COUNT_OF(args))

@@ -193,7 +193,7 @@ static void run_dbsize(struct exec *x)
     reply_i64(x->reply, (int64_t)db_count_visible(x->ks, x->key.db));
 }
 
-/* ---- FLUSHDB FLUSHALL SWAPDB. Live, a shard holds nothing but its own slots. In replay the unit is
+/* ---- FLUSHDB FLUSHALL SWAPDB. Live, a shard holds nothing but its own slots. In replay the WAL record is
  * about the slots of the log that wrote it, which may be some of ours, or none. */
 
 static bool owns_slot(const void *ctx, uint16_t slot)

@@ -92,7 +92,7 @@ static void move_out(struct exec *x, struct db_key key, struct bytes member)
     (void)exec_commit(x, &from, NOTIFY_SET, "srem"); /* the key is there: it cannot fail */
 }
 
-/* Two slots, two units. Both keys are read before either changes. */
+/* Two slots, two WAL records. Both keys are read before either changes. */
 static void run_smove(struct exec *x)
 {
     struct db_key from = exec_key(x, x->argv[1]), to = exec_key(x, x->argv[2]);
@@ -265,7 +265,7 @@ static void keep_popped(struct exec *x, struct bytes member, void *ctx)
     buf_add_bytes(&p->members, member);
 }
 
-/* In units of at most POP_CHUNK members. */
+/* In WAL records of at most POP_CHUNK members. */
 static void remove_popped(struct exec *x, struct change *c, struct bytes members)
 {
     struct bytes args[POP_CHUNK + 1] = {c->key.name};

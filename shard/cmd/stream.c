@@ -161,7 +161,7 @@ static struct bytes hash_pairs(struct exec *x, const struct bytes *pairs, uint32
     return bytes_view(sum, 2 * sizeof *sum);
 }
 
-/* One unit: with the ID, and how much the trimming left. */
+/* One WAL record: with the ID, and how much the trimming left. */
 static void log_add(struct exec *x, const struct change *c, const struct add *a, struct bytes id,
                     bool trimmed)
 {

@@ -309,7 +309,7 @@ static uint64_t count_idle(const struct exec *x, const struct reading *a, const 
     return count;
 }
 
-/* Room in the log for units of each stream: what the request asked for is enough for one. */
+/* Room in the log for WAL records of each stream: what the request asked for is enough for one. */
 static bool reserve(struct exec *x, const struct reading *a, const struct source *s)
 {
     size_t bytes = 0;

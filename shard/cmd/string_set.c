@@ -123,7 +123,7 @@ static bool is_value(const struct record *r, bool by_digest, struct bytes match)
 }
 
 /* What a condition asks of the string that is there. False: replied. */
-static bool judge_value(struct exec *x, const struct set_options *o, const struct record *old,
+static bool check_value(struct exec *x, const struct set_options *o, const struct record *old,
                         bool *holds_out)
 {
     struct bytes match = x->argv[o->match_arg];
@@ -145,7 +145,7 @@ static bool judge(struct exec *x, const struct set_options *o, const struct reco
         reply_error(x->reply, ERR_WRONGTYPE);
         return false;
     }
-    if ((flags & SET_OF_VALUE) && old != NULL) return judge_value(x, o, old, holds_out);
+    if ((flags & SET_OF_VALUE) && old != NULL) return check_value(x, o, old, holds_out);
     *holds_out = old == NULL ? !(flags & (SET_XX | SET_IFEQ | SET_IFDEQ)) : !(flags & SET_NX);
     return true;
 }
@@ -363,7 +363,7 @@ static bool may_delete(struct exec *x, const struct record *r, bool *holds_out)
     else if (found == NULL)
         error = "ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE";
     if (error == NULL)
-        return judge_value(x, &(struct set_options){.flags = found->flag, .match_arg = 3}, r,
+        return check_value(x, &(struct set_options){.flags = found->flag, .match_arg = 3}, r,
                            holds_out);
     reply_error(x->reply, error);
     return false;

@@ -290,7 +290,7 @@ static void run_zrevrank(struct exec *x)
 
 /* ---- ZPOPMIN and ZPOPMAX */
 
-#define POP_CHUNK 128u /* members per unit of the log */
+#define POP_CHUNK 128u /* members per record of the WAL */
 
 /* Replies `n` members from the lowest (or highest) end and logs them as removed. */
 static void tell_popped(struct exec *x, const struct change *c, bool highest, uint32_t n,

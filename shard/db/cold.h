@@ -23,7 +23,7 @@ struct db_tier {
     uint64_t unsaved; /* such records */
     /* Bytes above maxmemory that neither offloading nor time will free. Only for these does the policy evict or refuse. */
     int64_t (*excess)(struct db_tier *t);
-    /* Between two units of a log or a snapshot, which no admission holds back. built_bytes: of a value that was made
+    /* Between two records of a WAL or a snapshot, which no admission holds back. built_bytes: of a value that was made
      * before its key was opened, which db_grown_bytes() does not show. */
     void (*keep_up)(struct db_tier *t, size_t built_bytes);
 };

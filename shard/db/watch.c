@@ -236,7 +236,7 @@ void watch_touch(struct watches *ws, const struct db_key *key, bool is_there)
     }
 }
 
-static void judge_pair(struct pair *p, watch_judge *judge, void *ctx)
+static void check_pair(struct pair *p, watch_check *judge, void *ctx)
 {
     struct db_key key = address(p->key);
     switch (judge(ctx, &key, p->expired)) {
@@ -254,20 +254,20 @@ static void judge_pair(struct pair *p, watch_judge *judge, void *ctx)
     }
 }
 
-void watch_judge_watcher(struct watches *ws, uint64_t watcher, watch_judge *judge, void *ctx)
+void watch_check_watcher(struct watches *ws, uint64_t watcher, watch_check *judge, void *ctx)
 {
     if (ws->watchers == 0) return;
     const struct watcher *w = *find_watcher(ws, watcher);
     if (w == NULL) return;
     for (struct pair *p = w->pairs; p != NULL; p = p->of_watcher)
-        judge_pair(p, judge, ctx);
+        check_pair(p, judge, ctx);
 }
 
-void watch_judge_db(struct watches *ws, uint8_t db, watch_judge *judge, void *ctx)
+void watch_check_db(struct watches *ws, uint8_t db, watch_check *judge, void *ctx)
 {
     for (uint32_t i = 0; i < ws->keys_cap; i++)
         for (const struct watched *k = ws->key[i]; k != NULL; k = k->next)
             if (k->db == db)
                 for (struct pair *p = k->pairs; p != NULL; p = p->of_key)
-                    judge_pair(p, judge, ctx);
+                    check_pair(p, judge, ctx);
 }

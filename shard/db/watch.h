@@ -31,8 +31,8 @@ void watch_touch(struct watches *ws, const struct db_key *key, bool is_there);
 /* What has become of a watched key: WATCH_SAME, or the watcher's transaction will fail, or the key counts from
  * now on as one that was past its time when it was watched, or no longer. */
 enum watch_verdict { WATCH_SAME, WATCH_CHANGED, WATCH_IS_EXPIRED, WATCH_NOT_EXPIRED };
-typedef enum watch_verdict watch_judge(void *ctx, const struct db_key *key, bool expired);
-void watch_judge_watcher(struct watches *ws, uint64_t watcher, watch_judge *judge, void *ctx);
-void watch_judge_db(struct watches *ws, uint8_t db, watch_judge *judge, void *ctx);
+typedef enum watch_verdict watch_check(void *ctx, const struct db_key *key, bool expired);
+void watch_check_watcher(struct watches *ws, uint64_t watcher, watch_check *judge, void *ctx);
+void watch_check_db(struct watches *ws, uint8_t db, watch_check *judge, void *ctx);
 
 #endif

@@ -70,7 +70,7 @@ void cross_begin(struct cross *s)
     s->home_ms = s->others_ms = x->now_ms;
     EACH_OF (sh, s, s->held & ~bit_of(s->home)) {
         raise_time(sh, sh->run.now_ms);
-        shard_pass_begin(sh);
+        shard_begin_iteration(sh);
         /* Take the latest time of all, so that no shard's time goes backwards. */
         if (sh->run.now_ms > s->others_ms) s->others_ms = sh->run.now_ms;
     }
@@ -144,7 +144,7 @@ void cross_add(struct cross *s, uint64_t shards)
     assert(!s->in_tx || s->open_txid != 0);
     EACH_OF (sh, s, shards & ~s->held) {
         raise_time(sh, sh->run.now_ms > s->others_ms ? sh->run.now_ms : s->others_ms);
-        shard_pass_begin(sh);
+        shard_begin_iteration(sh);
         s->added |= bit_of(sh);
     }
     if (s->in_tx) open_groups(s, shards & ~s->mask);

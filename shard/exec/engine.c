@@ -367,7 +367,7 @@ bool engine_reserve(struct engine_host *h, size_t bytes)
     return s->journal == NULL || journal_reserve(s->journal, bytes + EXEC_RESERVE_SLACK) == RC_OK;
 }
 
-void engine_log(struct engine_host *h, const struct engine_unit *u)
+void engine_log(struct engine_host *h, const struct engine_record *u)
 {
     static_assert(ENGINE_SLOT_ALL == JOURNAL_SLOT_ALL, "a slot means the same in both");
     if (!shard_has_effects(h->shard)) return;
@@ -376,7 +376,7 @@ void engine_log(struct engine_host *h, const struct engine_unit *u)
     shard__log(h->shard, head, u->args, u->argc);
 }
 
-bool engine_owns_slot(const struct engine_host *h, const struct engine_unit *u, uint16_t slot)
+bool engine_owns_slot(const struct engine_host *h, const struct engine_record *u, uint16_t slot)
 {
     if (slot_shard(slot, h->shard->count) != h->shard->index) return false;
     return u->logs == 0 || slot_shard(slot, u->logs) == u->log;
@@ -392,19 +392,19 @@ static const struct engine_host *host_by_id(const struct shard *s, uint8_t id)
     return NULL;
 }
 
-bool engine_apply(struct shard *s, const struct journal_unit *u, const char **why_out)
+bool engine_apply(struct shard *s, const struct journal_record *u, const char **why_out)
 {
     const struct engine_host *h = host_by_id(s, u->engine);
-    struct engine_unit unit = {.kind = u->opcode,
-                               .slot = u->slot,
-                               .db = u->db,
-                               .args = u->args,
-                               .argc = u->argc,
-                               .log = u->log,
-                               .logs = u->logs};
+    struct engine_record record = {.kind = u->opcode,
+                                   .slot = u->slot,
+                                   .db = u->db,
+                                   .args = u->args,
+                                   .argc = u->argc,
+                                   .log = u->log,
+                                   .logs = u->logs};
     if (h == NULL || h->engine->apply == NULL)
         *why_out = "a WAL record of an engine that this version does not have";
-    else if (h->engine->apply(h->state, &unit) != RC_OK)
+    else if (h->engine->apply(h->state, &record) != RC_OK)
         *why_out = "a WAL record that its engine cannot read";
     else
         return true;
@@ -417,7 +417,7 @@ struct restating {
     uint8_t engine;
 };
 
-static void tell_unit(void *to, const struct engine_unit *u)
+static void tell_record(void *to, const struct engine_record *u)
 {
     const struct restating *r = to;
     r->told(r->to, r->engine, u);
@@ -428,7 +428,7 @@ void engines_restate(const struct shard *s, engines_told *told, void *to)
     for (uint32_t i = 0; s->engines != NULL && i < s->engines->count; i++) {
         const struct engine_host *h = &s->engines->host[i];
         struct restating r = {.told = told, .to = to, .engine = h->engine->id};
-        if (h->engine->restate != NULL) h->engine->restate(h->state, tell_unit, &r);
+        if (h->engine->restate != NULL) h->engine->restate(h->state, tell_record, &r);
     }
 }
 
@@ -445,7 +445,7 @@ bool engines_save(struct shard *s, engines_told *told, void *to)
     for (uint32_t i = 0; s->engines != NULL && i < s->engines->count; i++) {
         const struct engine_host *h = &s->engines->host[i];
         struct restating r = {.told = told, .to = to, .engine = h->engine->id};
-        if (h->engine->save != NULL && h->engine->save(h->state, tell_unit, &r)) return true;
+        if (h->engine->save != NULL && h->engine->save(h->state, tell_record, &r)) return true;
     }
     return false;
 }

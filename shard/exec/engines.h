@@ -6,7 +6,7 @@
 
 #include "shard/engine.h"
 
-struct journal_unit;
+struct journal_record;
 struct shard;
 
 /* During an engine's `before` hook: the command that opens the key, if it uses exec_open_as().
@@ -32,11 +32,11 @@ struct engine_state *engine_state_on(const struct shard *s, const struct engine 
 
 /* Replays a WAL record that belongs to an engine. On failure *why_out says what is wrong with
  * it. */
-MUST_CHECK bool engine_apply(struct shard *s, const struct journal_unit *u, const char **why_out);
+MUST_CHECK bool engine_apply(struct shard *s, const struct journal_record *u, const char **why_out);
 
 /* Emits the engines' state outside the keyspace, for a checkpoint or dump (`restate` in
  * shard/engine.h). */
-typedef void engines_told(void *to, uint8_t engine, const struct engine_unit *u);
+typedef void engines_told(void *to, uint8_t engine, const struct engine_record *u);
 void engines_restate(const struct shard *s, engines_told *told, void *to);
 /* These two functions emit, in steps, the bulky part of the engines' state outside the keyspace
  * (`freeze` and `save` in shard/engine.h). */

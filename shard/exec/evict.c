@@ -543,13 +543,13 @@ static bool evict_for(struct shard *s, uint64_t budget_ns, uint64_t owed_ns)
     shard__exec_init(s, &x, &reply);
     struct arena_mark mark = arena_mark(&s->scratch);
     struct slab *slab = slab_use(s->slab); /* This thread may have borrowed the shard. */
-    uint64_t gate_lsn = s->gate_lsn, start_ns = clock_mono_ns(s->reactor.clock), spent_ns = 0;
+    uint64_t commit_lsn = s->commit_lsn, start_ns = clock_mono_ns(s->reactor.clock), spent_ns = 0;
     bool more = true;
     while (more && (spent_ns < budget_ns || (s->evict->owed > 0 && spent_ns < owed_ns))) {
         more = evict_some(&x, KEYS_PER_STEP);
         spent_ns = clock_mono_ns(s->reactor.clock) - start_ns;
     }
-    s->gate_lsn = gate_lsn;
+    s->commit_lsn = commit_lsn;
     (void)slab_use(slab);
     arena_rewind(&s->scratch, mark);
     s->evict->slice_ns -= spent_ns < s->evict->slice_ns ? spent_ns : s->evict->slice_ns;

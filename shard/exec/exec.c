@@ -46,9 +46,10 @@ struct bytes exec_shown(const struct exec *x, struct bytes key)
 
 /* A reply may show only durable data, so it waits for the last write to each slot that the
  * command accessed. */
-static inline void gate_on(struct shard *s, uint16_t slot)
+static inline void commit_wait_on(struct shard *s, uint16_t slot)
 {
-    if (unlikely(s->gated) && s->slot_lsn[slot] > s->gate_lsn) s->gate_lsn = s->slot_lsn[slot];
+    if (unlikely(s->awaits_commit) && s->slot_lsn[slot] > s->commit_lsn)
+        s->commit_lsn = s->slot_lsn[slot];
 }
 
 static inline struct shard *shard_of_slot(const struct exec *x, uint16_t slot)
@@ -246,7 +247,7 @@ COLD static struct record *find_due_or_cold(struct exec *x, const struct db_key 
 static struct record *find_key(struct exec *x, const struct db_key *key)
 {
     switch_shard(x, key->slot);
-    gate_on(x->shard, key->slot);
+    commit_wait_on(x->shard, key->slot);
     struct record *r = db_peek(x->ks, key);
     return r != NULL && record_is_due(r, x->now_ms) ? find_due(x, key, r) : r;
 }
@@ -254,7 +255,7 @@ static struct record *find_key(struct exec *x, const struct db_key *key)
 static struct record *find_live(struct exec *x, const struct db_key *key)
 {
     switch_shard(x, key->slot);
-    gate_on(x->shard, key->slot);
+    commit_wait_on(x->shard, key->slot);
     struct record *r = db_peek(x->ks, key);
     return unlikely(is_due_or_cold(r, x->now_ms)) ? find_due_or_cold(x, key, r) : r;
 }
@@ -412,7 +413,7 @@ COLD static void open_due_or_cold(struct exec *x, struct change *c)
 HOT_INLINE void open_key(struct exec *x, struct change *c)
 {
     switch_shard(x, c->key.slot);
-    gate_on(x->shard, c->key.slot);
+    commit_wait_on(x->shard, c->key.slot);
     db_open_key(x->ks, &c->key, &c->e);
     if (unlikely(is_due_or_cold(c->e.record, x->now_ms))) open_due_or_cold(x, c);
 }
@@ -599,15 +600,15 @@ void exec_free_replaced(struct exec *x, const struct change *c, struct record *r
 
 /* Makes the reply wait for the record just logged. Later commands that access its slot wait for
  * it too. */
-COLD static void gate_unit(struct shard *s, uint16_t slot)
+COLD static void commit_wait_for_record(struct shard *s, uint16_t slot)
 {
-    s->gate_lsn = journal_lsn(s->journal);
+    s->commit_lsn = journal_lsn(s->journal);
     if (slot != JOURNAL_SLOT_ALL) {
-        s->slot_lsn[slot] = s->gate_lsn;
+        s->slot_lsn[slot] = s->commit_lsn;
         return;
     }
     for (uint32_t i = 0; i < SLOT_COUNT; i++)
-        s->slot_lsn[i] = s->gate_lsn;
+        s->slot_lsn[i] = s->commit_lsn;
 }
 
 __attribute__((noinline)) static void log_tapped(const struct exec *x, struct shard *s,
@@ -622,12 +623,12 @@ __attribute__((noinline)) static void log_tapped(const struct exec *x, struct sh
     shard__tell_taps(s, head, args, argc);
     if (s->journal != NULL) journal_append(s->journal, head, args, argc);
     if (precedes) shard_tap_group_end(s, first);
-    if (s->journal != NULL && s->gated) gate_unit(s, head->slot);
+    if (s->journal != NULL && s->awaits_commit) commit_wait_for_record(s, head->slot);
 }
 
 /* Appends a record to the WAL and the taps. x is NULL for an engine's own record. */
-HOT_INLINE void log_unit(const struct exec *x, struct shard *s, struct journal_head head,
-                         const struct bytes *args, uint32_t argc)
+HOT_INLINE void log_record(const struct exec *x, struct shard *s, struct journal_head head,
+                           const struct bytes *args, uint32_t argc)
 {
     head.txid = s->tx.txid;
     head.shards_mask = s->tx.shards_mask;
@@ -636,12 +637,12 @@ HOT_INLINE void log_unit(const struct exec *x, struct shard *s, struct journal_h
         return;
     }
     journal_append(s->journal, &head, args, argc);
-    if (unlikely(s->gated)) gate_unit(s, head.slot);
+    if (unlikely(s->awaits_commit)) commit_wait_for_record(s, head.slot);
 }
 
 void shard__log(struct shard *s, struct journal_head head, const struct bytes *args, uint32_t argc)
 {
-    log_unit(NULL, s, head, args, argc);
+    log_record(NULL, s, head, args, argc);
 }
 
 void exec_log(struct exec *x, const struct change *c, enum opcode op, const struct bytes *args,
@@ -650,7 +651,7 @@ void exec_log(struct exec *x, const struct change *c, enum opcode op, const stru
     struct shard *shard = shard_of_slot(x, c->key.slot);
     if (!shard_has_effects(shard) || (x->replay & REPLAY_UNLOGGED)) return;
     struct journal_head head = {.opcode = op, .slot = c->key.slot, .db = c->key.db};
-    log_unit(x, shard, head, args, argc);
+    log_record(x, shard, head, args, argc);
 }
 
 void exec_log_same(struct exec *x, const struct change *c)
@@ -685,7 +686,7 @@ void exec_log_all(struct exec *x, uint8_t db, enum opcode op, const struct bytes
         return;
     }
     struct journal_head head = {.opcode = op, .slot = JOURNAL_SLOT_ALL, .db = db};
-    log_unit(x, shard, head, args, argc);
+    log_record(x, shard, head, args, argc);
 }
 
 bool exec_owns_slot(const struct exec *x, uint16_t slot)

@@ -11,8 +11,8 @@
  *   exec_commit(x, &c, NOTIFY_HASH, "hset");             // table, counters, event
  *   exec_log_same(x, &c);                                // or exec_log(x, &c, OP_…, args, n)
  *
- * An effect is the deterministic form of a change, stored as a WAL record (a "unit" in
- * identifiers). Replay runs the same functions with x->replay set, replies muted and x->now_ms
+ * An effect is the deterministic form of a change, stored as a WAL record.
+ * Replay runs the same functions with x->replay set, replies muted and x->now_ms
  * 0. */
 #ifndef MOON_EXEC_EXEC_H
 #define MOON_EXEC_EXEC_H
@@ -84,17 +84,17 @@ enum exec_access {
 
 /* How replaying a WAL record differs from running a request. Recovery at startup sets all these
  * flags. A serving replica (shard_apply()) has its own WAL, tasks and clock, and sets only
- * REPLAY_UNIT. */
+ * REPLAY_RECORD. */
 enum exec_replay {
     /* Times were decided when the record was logged: now_ms is 0, no key is expired, and no
      * deadline is in the past. A record about all slots means the slots of the WAL that it came
      * from. */
-    REPLAY_UNIT = 1 << 0,
+    REPLAY_RECORD = 1 << 0,
     REPLAY_UNLOGGED = 1 << 1, /* The record is already in this node's WAL, so nothing is logged. */
     /* The keys that the record creates count as never used, for LRU/LFU. */
     REPLAY_UNSTAMPED = 1 << 2,
     REPLAY_FREES = 1 << 3, /* Memory is freed at once, since no client waits and no task runs. */
-    REPLAY_AT_START = REPLAY_UNIT | REPLAY_UNLOGGED | REPLAY_UNSTAMPED | REPLAY_FREES,
+    REPLAY_AT_START = REPLAY_RECORD | REPLAY_UNLOGGED | REPLAY_UNSTAMPED | REPLAY_FREES,
 };
 struct exec_part { /* The slots of WAL number `log` on a node with `logs` shards. */
     uint16_t log, logs;

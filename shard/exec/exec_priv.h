@@ -69,7 +69,7 @@ void shard__group_begin(struct shard *s);
 void shard__group_end(struct shard *s);
 /* Sets the WAL position that the reply of the command just run waits for. Call it only if
  * shard.waits is set. */
-void shard__gate(struct shard *s, const struct cmd_spec *spec);
+void shard__note_commit_wait(struct shard *s, const struct cmd_spec *spec);
 /* For cross-shard commands (cross.c): find a slot's shard, switch x to that shard, and reserve
  * space in all their WALs. */
 COLD struct shard *exec__core_of(const struct exec *x, uint16_t slot);

@@ -11,7 +11,7 @@
 #include "shard/resp/fields.h"
 
 #define ID_TEXT_MAX (2 * NUM_I64_TEXT_MAX)
-#define UNIT_BYTES 128u /* Allowance for a WAL record's header, keywords, numbers and one ID. */
+#define RECORD_BYTES 128u /* Allowance for a WAL record's header, keywords, numbers and one ID. */
 #define PIECE_BYTES (64u << 10)
 
 struct bytes log_number(struct exec *x, int64_t v)
@@ -36,7 +36,7 @@ struct bytes log_id(struct exec *x, struct stream_id id)
 
 size_t log_pending_bytes(uint64_t entries, size_t names_len)
 {
-    return entries * UNIT_BYTES + (2 + entries / LOG_PENDING_MAX) * (names_len + UNIT_BYTES);
+    return entries * RECORD_BYTES + (2 + entries / LOG_PENDING_MAX) * (names_len + RECORD_BYTES);
 }
 
 void log_claims_begin(struct log_claims *k, struct exec *x, const struct change *c,
@@ -131,7 +131,7 @@ static uint32_t log_counters(const struct dump *d)
     exec_log(d->x, d->c, OP_XSETID, args, COUNT_OF(args));
     go_to(d, STREAM_PART_PLACE);
     d->p->group = 0;
-    return UNIT_BYTES;
+    return RECORD_BYTES;
 }
 
 static const struct stream_group *group_of(const struct dump *d)
@@ -155,7 +155,7 @@ static uint32_t log_group(const struct dump *d)
     }
     log_place(d, "CREATE", group_of(d));
     go_to(d, STREAM_PART_CONSUMERS);
-    return UNIT_BYTES;
+    return RECORD_BYTES;
 }
 
 /* Sets a group's position again after the entries. At CREATE the stream was empty, and servers
@@ -170,7 +170,7 @@ static uint32_t log_place_again(const struct dump *d)
     if (g->read > 0) log_place(d, "SETID", g);
     go_to(d, STREAM_PART_PENDING);
     d->p->at = idtree_from(&g->times, STREAM_ID_MIN);
-    return UNIT_BYTES;
+    return RECORD_BYTES;
 }
 
 static uint32_t log_consumer(const struct dump *d)
@@ -187,7 +187,7 @@ static uint32_t log_consumer(const struct dump *d)
         d->c->key.name,          BYTES_LIT("CREATECONSUMER"), stream_group_name(g),
         stream_consumer_name(c), log_number(x, c->seen_ms),   log_number(x, c->active_ms)};
     exec_log(x, d->c, OP_XGROUP, args, COUNT_OF(args));
-    return UNIT_BYTES;
+    return RECORD_BYTES;
 }
 
 /* True if a pending entry's message was deleted. Once a claim has noticed that, the entry is
@@ -217,7 +217,7 @@ static uint32_t log_claims_of(const struct dump *d, bool gone)
         go_to(d, gone ? STREAM_PART_GROUP : STREAM_PART_PLACE);
         d->p->group++;
     }
-    return n * UNIT_BYTES;
+    return n * RECORD_BYTES;
 }
 
 /* Logs the idempotency settings first. Each later call logs one producer with all its IDs, of
@@ -236,7 +236,7 @@ static uint32_t log_producer(const struct dump *d)
                                log_number(x, m->duration_s), BYTES_LIT("IDMP-MAXSIZE"),
                                log_number(x, m->max_size)};
         exec_log(x, d->c, OP_XCFGSET, args, COUNT_OF(args));
-        return UNIT_BYTES;
+        return RECORD_BYTES;
     }
     const struct stream_producer *p = stream_names_at(&m->producers, d->p->index - 2);
     for (const struct stream_iid *i = p->oldest; i != NULL; i = i->newer, n++) {
@@ -247,7 +247,7 @@ static uint32_t log_producer(const struct dump *d)
         exec_log(x, d->c, OP_XCFGSET, args, COUNT_OF(args));
         arena_rewind(x->scratch, mark);
     }
-    return n * UNIT_BYTES;
+    return n * RECORD_BYTES;
 }
 
 static uint32_t log_some(const struct dump *d)
@@ -292,20 +292,21 @@ bool exec__log_stream(struct exec *x, const struct change *c, struct stream_piec
 size_t exec__stream_log_bytes(const struct record *r, struct bytes key)
 {
     const struct stream *s = stream_of(r);
-    size_t unit = key.len + UNIT_BYTES, bytes = 4 * unit + s->bytes + s->blocks.count * unit;
+    size_t record = key.len + RECORD_BYTES,
+           bytes = 4 * record + s->bytes + s->blocks.count * record;
     for (uint64_t i = 0; i < s->groups.count; i++) {
         const struct stream_group *g = stream_names_at(&s->groups, i);
-        bytes += 2 * (unit + g->name_len);
+        bytes += 2 * (record + g->name_len);
         for (uint64_t k = 0; k < g->consumers.count; k++) {
             const struct stream_consumer *c = stream_names_at(&g->consumers, k);
             /* In the worst case, each claim needs its own WAL record. */
-            bytes += (1 + c->pending.count) * (unit + g->name_len + c->name_len + UNIT_BYTES);
+            bytes += (1 + c->pending.count) * (record + g->name_len + c->name_len + RECORD_BYTES);
         }
     }
     for (uint64_t k = 0; s->idmp != NULL && k < s->idmp->producers.count; k++) {
         const struct stream_producer *p = stream_names_at(&s->idmp->producers, k);
         for (const struct stream_iid *i = p->oldest; i != NULL; i = i->newer)
-            bytes += unit + p->name_len + i->name_len;
+            bytes += record + p->name_len + i->name_len;
     }
     return bytes + EXEC_RESERVE_SLACK;
 }

@@ -281,16 +281,16 @@ size_t exec_value_log_bytes_as(const struct record *r, struct bytes key)
     size_t bytes = value_bytes(r);
     /* A record ends when it has enough arguments or bytes. Allow three more, for the last one
      * and the expiry. */
-    size_t units = elements / (CHUNK_ARGS / 2) + bytes / CHUNK_BYTES + 3;
+    size_t records = elements / (CHUNK_ARGS / 2) + bytes / CHUNK_BYTES + 3;
     /* Each expiry time may need its own record, which repeats the field's name. */
     if (record_type(r) == VALUE_HASH && hash_times(r) > 0) {
-        units += hash_times(r);
+        records += hash_times(r);
         bytes *= 2;
     }
     /* As text, an element takes at most its stored bytes plus a number's digits and a length
      * prefix. */
     return bytes + (size_t)elements * (NUM_DOUBLE_TEXT_MAX + NUM_I64_TEXT_MAX + 16) +
-           EXEC_RESERVE_SLACK + units * (key.len + 64);
+           EXEC_RESERVE_SLACK + records * (key.len + 64);
 }
 
 size_t exec_value_log_bytes(const struct record *r)

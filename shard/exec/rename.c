@@ -42,7 +42,7 @@ void rename_log_names(struct exec *x, const struct change *from, const struct ch
 struct parcel {
     struct parcel *next;
     struct shard_tap tap;
-    struct buf units;
+    struct buf records;
     uint32_t from, to;
 };
 /* Oldest first, because both shards reach their renames in the same order. */
@@ -50,34 +50,35 @@ static struct parcel *parcels;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static atomic_bool handed_over;
 
-static void pack_unit(struct shard_tap *t, const struct journal_head *head, bool joined,
-                      const struct bytes *args, uint32_t argc)
+static void pack_record(struct shard_tap *t, const struct journal_head *head, bool joined,
+                        const struct bytes *args, uint32_t argc)
 {
-    struct buf *units = &container_of(t, struct parcel, tap)->units;
+    struct buf *records = &container_of(t, struct parcel, tap)->records;
     const uint32_t counts[] = {head->opcode, argc};
     (void)joined;
     assert(head->engine == 0 && argc > 0);
-    buf_add(units, counts, sizeof counts);
+    buf_add(records, counts, sizeof counts);
     for (uint32_t i = 1; i < argc; i++) {
-        buf_add(units, &args[i].len, sizeof args[i].len);
-        buf_add_bytes(units, args[i]);
+        buf_add(records, &args[i].len, sizeof args[i].len);
+        buf_add_bytes(records, args[i]);
     }
 }
 
-static bool delete_key(struct shard *s, struct journal_unit u)
+static bool delete_key(struct shard *s, struct journal_record u)
 {
     u.opcode = OP_DEL;
     u.argc = 1;
-    return shard_run_unit(s, u);
+    return shard_run_record(s, u);
 }
 
-static const char *give(struct shard *s, const struct journal_unit *u, uint32_t to)
+static const char *give(struct shard *s, const struct journal_record *u, uint32_t to)
 {
     struct db_key key = db_key(u->db, u->args[0]);
     const struct record *r = db_find(s->ks, &key);
     if (r == NULL) return "a RENAME of a key that is not there";
     struct parcel *p = mem_alloc(MEM_EXEC, sizeof *p), **link = &parcels;
-    *p = (struct parcel){.tap.unit = pack_unit, .units.tag = MEM_EXEC, .from = s->index, .to = to};
+    *p = (struct parcel){
+        .tap.record = pack_record, .records.tag = MEM_EXEC, .from = s->index, .to = to};
     struct arena_mark mark = arena_mark(&s->scratch);
     struct value_pieces pieces = {.begun = false};
     while (shard_save_piece(s, &p->tap, key.db, key.slot, r, &pieces))
@@ -106,7 +107,7 @@ static struct parcel *take_parcel(uint32_t from, uint32_t to)
 }
 
 /* Replays the packed record at *at for the key of `u`, and advances *at. */
-static bool unpack_unit(struct shard *s, struct journal_unit u, const uint8_t **at)
+static bool unpack_record(struct shard *s, struct journal_record u, const uint8_t **at)
 {
     uint32_t counts[2];
     memcpy(counts, *at, sizeof counts);
@@ -122,26 +123,26 @@ static bool unpack_unit(struct shard *s, struct journal_unit u, const uint8_t **
     u.opcode = counts[0];
     u.args = args;
     u.argc = counts[1];
-    bool ok = shard_run_unit(s, u);
+    bool ok = shard_run_record(s, u);
     arena_rewind(&s->scratch, mark);
     return ok;
 }
 
-static const char *receive(struct shard *s, const struct journal_unit *u, uint32_t from)
+static const char *receive(struct shard *s, const struct journal_record *u, uint32_t from)
 {
     struct parcel *p;
     while ((p = take_parcel(from, s->index)) == NULL)
         if (rename_host.wait == NULL || !rename_host.wait(s))
             return "the shard that has the value of a renamed key has stopped";
     bool ok = delete_key(s, *u);
-    for (const uint8_t *at = p->units.data; ok && at < p->units.data + p->units.len;)
-        ok = unpack_unit(s, *u, &at);
-    buf_free(&p->units);
+    for (const uint8_t *at = p->records.data; ok && at < p->records.data + p->records.len;)
+        ok = unpack_record(s, *u, &at);
+    buf_free(&p->records);
     mem_free(MEM_EXEC, p, sizeof *p);
     return ok ? NULL : "the value of a renamed key cannot be built";
 }
 
-bool rename__replay(struct shard *s, const struct journal_unit *u, const char **bad_out)
+bool rename__replay(struct shard *s, const struct journal_record *u, const char **bad_out)
 {
     assert(u->opcode == OP_RENAME || u->opcode == OP_RENAMED);
     *bad_out = u->argc == 2 ? NULL : "a RENAME without two names";

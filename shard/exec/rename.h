@@ -28,7 +28,7 @@ void rename_log_names(struct exec *x, const struct change *from, const struct ch
 
 /* Handles OP_RENAME and OP_RENAMED during recovery. Returns false if the record should be
  * replayed like any other. Otherwise it is done, or *bad_out says why it failed. */
-bool rename__replay(struct shard *s, const struct journal_unit *u, const char **bad_out);
+bool rename__replay(struct shard *s, const struct journal_record *u, const char **bad_out);
 /* True if this process has replayed a RENAME whose keys are now on two shards. */
 bool rename_was_handed_over(void);
 

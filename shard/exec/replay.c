@@ -66,7 +66,7 @@ struct run {
 };
 
 /* Unwraps the record inside an OP_SOME. Returns false if it is malformed. */
-static bool unwrap(struct run *r, struct journal_unit *u)
+static bool unwrap(struct run *r, struct journal_record *u)
 {
     if (u->argc == 0) return false;
     struct bytes slots = u->args[0];
@@ -98,7 +98,7 @@ static void begin(struct shard *s, struct run *r, struct reply *reply, uint8_t h
 
 /* Sets up r to run the record. argv must have space for u->argc + 1 entries. Returns NULL, or
  * why the record cannot run. */
-static const char *set_unit(struct run *r, struct journal_unit *u, struct bytes *argv)
+static const char *set_record(struct run *r, struct journal_record *u, struct bytes *argv)
 {
     struct exec *x = &r->x;
     const struct shard *s = x->shard;
@@ -124,22 +124,23 @@ static const char *set_unit(struct run *r, struct journal_unit *u, struct bytes 
     return NULL;
 }
 
-static bool run_unit(struct shard *s, struct journal_unit u, uint8_t how)
+static bool run_record(struct shard *s, struct journal_record u, uint8_t how)
 {
     struct buf none = {.tag = MEM_EXEC};
     struct reply reply = {.out = &none, .proto = 2, .muted = true};
     struct arena_mark mark = arena_mark(&s->scratch);
     struct run r;
     begin(s, &r, &reply, how);
-    bool known = set_unit(&r, &u, arena_alloc(&s->scratch, (u.argc + 1) * sizeof *u.args)) == NULL;
+    bool known =
+        set_record(&r, &u, arena_alloc(&s->scratch, (u.argc + 1) * sizeof *u.args)) == NULL;
     if (known) r.x.spec->run(&r.x);
     arena_rewind(&s->scratch, mark);
     return known && !reply.errored;
 }
 
-bool shard_run_unit(struct shard *s, struct journal_unit u)
+bool shard_run_record(struct shard *s, struct journal_record u)
 {
-    return run_unit(s, u, REPLAY_AT_START);
+    return run_record(s, u, REPLAY_AT_START);
 }
 
 /* ---- applying to a serving shard */
@@ -167,7 +168,7 @@ static enum rc may_run(struct shard *s, const struct exec *x, size_t bytes)
 
 /* Runs a failed command again, unmuted, to get its error text. That is safe because commands
  * fail before they change anything. */
-static enum rc explain(struct exec *x, const struct journal_unit *u, struct buf *why)
+static enum rc explain(struct exec *x, const struct journal_record *u, struct buf *why)
 {
     struct buf text;
     struct reply reply = {.out = &text, .proto = 2};
@@ -194,7 +195,7 @@ static void count(struct shard *s, const struct cmd_spec *spec)
     s->ticks = now;
 }
 
-static size_t log_bytes(const struct journal_unit *u)
+static size_t log_bytes(const struct journal_record *u)
 {
     size_t bytes = EXEC_RESERVE_SLACK;
     for (uint32_t i = 0; i < u->argc; i++)
@@ -202,13 +203,13 @@ static size_t log_bytes(const struct journal_unit *u)
     return bytes;
 }
 
-static enum rc apply_command(struct shard *s, struct run *r, struct journal_unit *u,
+static enum rc apply_command(struct shard *s, struct run *r, struct journal_record *u,
                              struct buf *why)
 {
     struct exec *x = &r->x;
     struct bytes *argv = arena_alloc(&s->scratch, (u->argc + 1) * sizeof *argv);
     size_t bytes = log_bytes(u);
-    const char *bad = set_unit(r, u, argv);
+    const char *bad = set_record(r, u, argv);
     if (bad != NULL) {
         buf_addf(why, "%s: opcode %u", bad, u->opcode);
         return RC_UNSUPPORTED;
@@ -219,14 +220,14 @@ static enum rc apply_command(struct shard *s, struct run *r, struct journal_unit
     x->spec->run(x);
     if (unlikely(x->reply->errored)) return explain(x, u, why);
     if (unlikely(x->events != NULL)) exec__tell_events(x);
-    if (unlikely(s->waits)) shard__gate(s, x->spec);
+    if (unlikely(s->waits)) shard__note_commit_wait(s, x->spec);
     count(s, x->spec);
     return RC_OK;
 }
 
 /* Applies an engine's record. The engine logs nothing when it replays, so this function logs the
  * record. */
-static enum rc apply_engine(struct shard *s, const struct journal_unit *u, struct buf *why)
+static enum rc apply_engine(struct shard *s, const struct journal_record *u, struct buf *why)
 {
     const char *bad =
         "an engine's WAL record for all slots, written with a different number of shards";
@@ -244,19 +245,19 @@ static enum rc apply_engine(struct shard *s, const struct journal_unit *u, struc
     return RC_OK;
 }
 
-enum rc shard_apply(struct shard *s, const struct journal_unit *unit, struct buf *why)
+enum rc shard_apply(struct shard *s, const struct journal_record *record, struct buf *why)
 {
-    s->gate_lsn = 0;
-    if (unit->slot != JOURNAL_SLOT_ALL && slot_shard(unit->slot, s->count) != s->index)
+    s->commit_lsn = 0;
+    if (record->slot != JOURNAL_SLOT_ALL && slot_shard(record->slot, s->count) != s->index)
         return RC_INVALID;
-    if (unlikely(unit->engine != 0)) return apply_engine(s, unit, why);
-    if (unlikely(unit->opcode == OP_TX)) return RC_OK; /* A transaction marker has no effect. */
-    struct journal_unit u = *unit;
+    if (unlikely(record->engine != 0)) return apply_engine(s, record, why);
+    if (unlikely(record->opcode == OP_TX)) return RC_OK; /* A transaction marker has no effect. */
+    struct journal_record u = *record;
     struct buf none;
     struct reply reply = {.out = &none, .proto = 2, .muted = true};
     struct run r;
     buf_init(&none, MEM_EXEC);
-    begin(s, &r, &reply, REPLAY_UNIT);
+    begin(s, &r, &reply, REPLAY_RECORD);
     struct arena_mark mark = arena_mark(&s->scratch);
     enum rc rc = apply_command(s, &r, &u, why);
     arena_rewind(&s->scratch, mark);
@@ -264,21 +265,21 @@ enum rc shard_apply(struct shard *s, const struct journal_unit *unit, struct buf
     return rc;
 }
 
-bool shard_apply_admitted(struct shard *s, struct journal_unit u)
+bool shard_apply_admitted(struct shard *s, struct journal_record u)
 {
     enum rc rc = s->journal != NULL ? journal_reserve(s->journal, log_bytes(&u)) : RC_OK;
     /* If the disk refuses, the record waits in memory like everything already appended. */
     (void)rc;
-    return run_unit(s, u, REPLAY_UNIT | REPLAY_COMMIT);
+    return run_record(s, u, REPLAY_RECORD | REPLAY_COMMIT);
 }
 
-static bool load_string(struct exec *x, struct journal_unit_raw *u)
+static bool load_string(struct exec *x, struct journal_record_raw *u)
 {
     struct bytes args[2];
     struct change c;
     if (u->flags != 0 || u->opcode != OP_SET || u->slot == JOURNAL_SLOT_ALL) return false;
     if (x->shards > 1 && slot_shard(u->slot, x->shards) != x->shard_index) return true;
-    if (!journal_unit_arg(&u->args, &args[0]) || !journal_unit_arg(&u->args, &args[1]) ||
+    if (!journal_record_arg(&u->args, &args[0]) || !journal_record_arg(&u->args, &args[1]) ||
         u->args.len > 0)
         return false;
     x->key = (struct db_key){.name = args[0], .hash = hash_bytes(args[0]), .slot = u->slot};
@@ -292,17 +293,17 @@ static bool load_string(struct exec *x, struct journal_unit_raw *u)
     return true;
 }
 
-size_t shard_load_strings(struct shard *s, struct bytes units, uint32_t max)
+size_t shard_load_strings(struct shard *s, struct bytes records, uint32_t max)
 {
     struct buf none = {.tag = MEM_EXEC};
     struct reply reply = {.out = &none, .proto = 2, .muted = true};
-    struct journal_unit_raw u;
+    struct journal_record_raw u;
     struct run r;
     size_t at = 0;
-    begin(s, &r, &reply, REPLAY_UNIT);
+    begin(s, &r, &reply, REPLAY_RECORD);
     r.x.spec = s->by_opcode[OP_SET];
     struct arena_mark mark = arena_mark(&s->scratch);
-    while (max-- > 0 && journal_unit_decode(units.data + at, units.len - at, &u) == RC_OK &&
+    while (max-- > 0 && journal_record_decode(records.data + at, records.len - at, &u) == RC_OK &&
            load_string(&r.x, &u))
         at += u.bytes;
     if (unlikely(r.x.events != NULL)) exec__tell_events(&r.x);
@@ -319,7 +320,7 @@ enum rc shard_put(struct shard *s, const struct db_key *key, struct record *r)
     struct reply reply = {.proto = 2, .muted = true};
     struct exec x;
     shard__exec_init(s, &x, &reply);
-    x.replay = REPLAY_UNIT | REPLAY_UNSTAMPED;
+    x.replay = REPLAY_RECORD | REPLAY_UNSTAMPED;
     x.now_ms = 0;
     struct arena_mark mark = arena_mark(&s->scratch);
     size_t built_bytes = value_bytes(r);
@@ -363,28 +364,28 @@ struct shard_replay {
     uint32_t bad_opcode;
     struct bytes *argv;
     uint32_t argv_cap;
-    uint64_t units;
+    uint64_t records;
 };
 
-static bool replay_unit(void *ctx, const struct journal_unit *unit)
+static bool replay_record(void *ctx, const struct journal_record *record)
 {
     struct shard_replay *p = ctx;
     struct shard *s = p->shard;
-    p->bad_opcode = unit->opcode;
-    if (s->on_replay != NULL) s->on_replay(s, unit);
-    if (unlikely(unit->engine != 0)) return engine_apply(s, unit, &p->bad);
-    if (unlikely(unit->opcode == OP_TX)) return true;
-    if (unlikely(unit->opcode == OP_RENAME || unit->opcode == OP_RENAMED) &&
-        rename__replay(s, unit, &p->bad))
+    p->bad_opcode = record->opcode;
+    if (s->on_replay != NULL) s->on_replay(s, record);
+    if (unlikely(record->engine != 0)) return engine_apply(s, record, &p->bad);
+    if (unlikely(record->opcode == OP_TX)) return true;
+    if (unlikely(record->opcode == OP_RENAME || record->opcode == OP_RENAMED) &&
+        rename__replay(s, record, &p->bad))
         return p->bad == NULL;
-    struct journal_unit u = *unit;
+    struct journal_record u = *record;
     if (u.argc + 1 > p->argv_cap) {
         size_t old = p->argv_cap;
         p->argv_cap = (u.argc + 1) * 2;
         p->argv =
             mem_resize(MEM_EXEC, p->argv, old * sizeof *p->argv, p->argv_cap * sizeof *p->argv);
     }
-    p->bad = set_unit(&p->run, &u, p->argv);
+    p->bad = set_record(&p->run, &u, p->argv);
     p->bad_opcode = u.opcode;
     if (p->bad != NULL) return false;
     struct arena_mark mark = arena_mark(&s->scratch);
@@ -392,7 +393,7 @@ static bool replay_unit(void *ctx, const struct journal_unit *unit)
     p->run.x.spec->run(&p->run.x);
     arena_rewind(&s->scratch, mark);
     db_keep_up(s->ks, 0);
-    p->units++;
+    p->records++;
     if (p->reply.errored) p->bad = "a WAL record whose command fails";
     return p->bad == NULL;
 }
@@ -401,7 +402,7 @@ enum rc shard_replay_begin(struct shard *s, struct journal_set *set, struct shar
 {
     struct shard_replay *p = mem_zalloc(MEM_EXEC, sizeof *p);
     struct journal_replay_opts opts = {
-        .shard = s->index, .shards = s->count, .apply = replay_unit, .ctx = p};
+        .shard = s->index, .shards = s->count, .apply = replay_record, .ctx = p};
     enum rc rc = journal_replay_open(set, s->io, &opts, &p->log);
     if (rc != RC_OK) {
         mem_free(MEM_EXEC, p, sizeof *p);
@@ -429,9 +430,9 @@ uint64_t shard_replay_bytes(const struct shard_replay *p)
     return journal_replay_done_bytes(p->log);
 }
 
-uint64_t shard_replay_units(const struct shard_replay *p)
+uint64_t shard_replay_records(const struct shard_replay *p)
 {
-    return p->units;
+    return p->records;
 }
 
 void shard_replay_end(struct shard_replay *p)

@@ -13,7 +13,7 @@ struct shard;
 
 /* Applies a WAL record as if it were a command. It is logged here and counted, and watchers and
  * subscribers are notified. Call shard_serve_waiters() afterwards, as after shard_run(). Its
- * acknowledgement must wait for s->gate_lsn. The source decided all times, so a replica expires
+ * acknowledgement must wait for s->commit_lsn. The source decided all times, so a replica expires
  * nothing by itself. maxmemory does not refuse a record.
  *
  * Pass a record about all slots (JOURNAL_SLOT_ALL) to every shard, and each applies its share.
@@ -28,20 +28,20 @@ struct shard;
  *   RC_CORRUPT         Its command fails here, so this shard has diverged from the source.
  *
  * The last two explain themselves in `why`, and nothing was changed. */
-MUST_CHECK enum rc shard_apply(struct shard *s, const struct journal_unit *u, struct buf *why);
+MUST_CHECK enum rc shard_apply(struct shard *s, const struct journal_record *u, struct buf *why);
 
 /* Replays one WAL record as recovery does, without logging it. Returns false if its command
  * fails. */
-MUST_CHECK bool shard_run_unit(struct shard *s, struct journal_unit u);
+MUST_CHECK bool shard_run_record(struct shard *s, struct journal_record u);
 /* Like shard_apply(), for a record about one key. The caller has exclusive use of the shard and
  * has called shard_admit(). The record is not counted as a command. Returns false if its command
  * fails. */
-MUST_CHECK bool shard_apply_admitted(struct shard *s, struct journal_unit u);
+MUST_CHECK bool shard_apply_admitted(struct shard *s, struct journal_record u);
 
 /* A fast path for loading a snapshot. Applies up to `max` encoded WAL records
  * (shard/journal/record.h), and stops at the first that is not a plain SET of a new key. It
  * skips other shards' records. Returns the bytes consumed. Call it inside shard_tx_begin(). */
-size_t shard_load_strings(struct shard *s, struct bytes units, uint32_t max);
+size_t shard_load_strings(struct shard *s, struct bytes records, uint32_t max);
 
 /* Stores a value that this thread has built, as if a command had written it. It takes ownership
  * of r, unless the WAL refuses the write (RC_NOSPACE, RC_IO). */

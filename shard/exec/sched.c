@@ -450,7 +450,7 @@ static void enter(struct sched *s, struct sched_entry *e, enum sched_mode mode,
     for (uint32_t i = first; i < count; i++)
         enter_key(s, e, on_key(mode), fingerprints[i]);
     if (order != 0) enter_key(s, e, SCHED_ALL_WRITE, order);
-    if (s->stamps != NULL && !e->lone && writes(mode) && !planted(INTENT_UNSTAMPED))
+    if (s->stamps != NULL && !e->lone && writes(mode) && !planted(LOCK_UNSTAMPED))
         stamp(s->stamps, mode, fingerprints, count);
 }
 

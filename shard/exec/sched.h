@@ -2,7 +2,7 @@
  * flight. The scheduler uses no clock, no messages and no atomics except the stamps. It runs on
  * the thread that holds the shard.
  *
- * Each transaction part or waiting command has an entry, with an intent, that is, a key lock, on
+ * Each transaction part or waiting command has an entry, with a key lock on
  * each of its keys. The entry is granted when all its locks are, and it keeps them until
  * sched_leave().
  *

@@ -211,7 +211,7 @@ static enum outcome serve(struct shard *s, struct waiter_part *p, uint32_t place
     struct reply reply = {.out = &s->served, .proto = p->waiter->proto};
     struct arena_mark mark = arena_mark(&s->scratch);
     struct exec *x = &s->run;
-    s->gate_lsn = 0;
+    s->commit_lsn = 0;
     s->served.len = 0;
     x->reply = &reply;
     x->spec = rq->spec;
@@ -225,7 +225,7 @@ static enum outcome serve(struct shard *s, struct waiter_part *p, uint32_t place
     exec__close_run(x, &run);
     if (unlikely(x->events != NULL)) exec__tell_events(x);
     arena_rewind(&s->scratch, mark);
-    if (unlikely(s->waits)) shard__gate(s, rq->spec);
+    if (unlikely(s->waits)) shard__note_commit_wait(s, rq->spec);
     if (run.waits) {
         /* Other blocking commands always succeed once the key has a value of their type. */
         assert(rq->spec->spread == SPREAD_WAIT_READ || rq->spec->spread == SPREAD_JOB);

@@ -180,7 +180,7 @@ HOT_INLINE void run_request(struct shard *s, const struct request *rq, struct re
     assert_slow(is_one_at_most(reply));
     if (unlikely(x->events != NULL)) exec__tell_events(x);
     arena_rewind(&s->scratch, mark);
-    if (unlikely(s->waits)) shard__gate(s, spec);
+    if (unlikely(s->waits)) shard__note_commit_wait(s, spec);
     uint64_t now = clock_ticks();
     account(s, rq, now - s->ticks, reply, part);
     s->ticks = now;
@@ -189,7 +189,7 @@ HOT_INLINE void run_request(struct shard *s, const struct request *rq, struct re
 HOT_INLINE void run_any(struct shard *s, const struct request *rq, struct reply *reply, bool part)
 {
     const struct cmd_spec *spec = rq->spec;
-    s->gate_lsn = 0;
+    s->commit_lsn = 0;
     if (!part) stat_bump(&s->stats.commands, 1);
     reply->errored = false;
     if (lacks_memory(s, spec->flags)) {
@@ -243,7 +243,7 @@ void shard_run_admitted(struct shard *s, const struct request *rq, int64_t now_m
                         struct reply *reply, bool part)
 {
     int64_t own_ms = s->run.now_ms;
-    s->gate_lsn = 0;
+    s->commit_lsn = 0;
     if (!part) stat_bump(&s->stats.commands, 1);
     reply->errored = false;
     if (unlikely(s->engines_listen != 0) && rq->spec->spread == SPREAD_EVERY_OK &&
@@ -267,13 +267,13 @@ bool shard_has_any(struct shard *s, int64_t now_ms, uint8_t db, const struct byt
     struct exec *x = &s->run;
     int64_t own_ms = x->now_ms;
     bool found = false;
-    s->gate_lsn = 0;
+    s->commit_lsn = 0;
     x->now_ms = now_ms;
     for (uint32_t i = 0; i < count && !found; i += step) {
         struct db_key key = db_key(db, keys[i]);
         found = exec__peek_outside(x, &key) != NULL;
     }
-    if (unlikely(s->waits)) s->gate_lsn = shard_gate(s);
+    if (unlikely(s->waits)) s->commit_lsn = shard_commit_lsn(s);
     x->now_ms = now_ms > own_ms ? now_ms : own_ms;
     return found;
 }
@@ -288,7 +288,7 @@ void shard_show_log(struct shard *sh)
     stat_set(&to->durable_lsn, s.durable_lsn);
     stat_set(&to->generation, s.generation);
     stat_set(&to->frames, s.frames);
-    stat_set(&to->units, s.units);
+    stat_set(&to->records, s.records);
     stat_set(&to->bytes, s.bytes);
     stat_set(&to->syncs, s.syncs);
     stat_set(&to->segments, s.segments);
@@ -302,7 +302,7 @@ uint64_t shard_newest_lsn(const struct shard *s)
     return s->journal == NULL ? 0 : journal_lsn(s->journal);
 }
 
-void shard_pass_begin(struct shard *s)
+void shard_begin_iteration(struct shard *s)
 {
     s->ticks = clock_ticks();
     s->pressure = PRESSURE_NONE;
@@ -387,10 +387,10 @@ void shard_init(struct shard *s, const struct shard_opts *opts, struct io *io,
     engine__open_all(s, opts->engines);
 }
 
-void shard_set_journal(struct shard *s, struct journal *j, bool gated)
+void shard_set_journal(struct shard *s, struct journal *j, bool awaits_commit)
 {
     s->journal = j;
-    shard_set_gated(s, gated);
+    shard_set_awaits_commit(s, awaits_commit);
     if (j != NULL) {
         shard_show_log(s);
         return;

@@ -2,7 +2,7 @@
  * scratch memory and statistics. Only the thread that holds the shard's run token may use it.
  * Other threads may read the statistics with stat_get().
  *
- * A gate is a commit wait: a reply may leave only when the WAL is safe up to the position that
+ * In a commit wait, a reply may leave only when the WAL is safe up to the position that
  * it depends on. The cut is the set of positions, one per WAL, up to which every multi-shard
  * transaction is safe in all of its WALs. Recovery would keep everything inside the cut. */
 #ifndef MOON_EXEC_SHARD_H
@@ -83,7 +83,7 @@ struct shard_stats {
 /* WAL statistics as of the last loop iteration, for other threads, which must not touch the
  * journal. */
 struct shard_log_stats {
-    uint64_t is_on, lsn, durable_lsn, generation, frames, units, bytes, syncs, segments;
+    uint64_t is_on, lsn, durable_lsn, generation, frames, records, bytes, syncs, segments;
     uint64_t last_sync_us, delayed_syncs, refusing;
 };
 #define CORE_ERRORS_MAX 64
@@ -145,7 +145,7 @@ struct shard {
     struct journal *journal; /* The WAL. NULL under `appendonly no`. */
     struct shard_taps {      /* See tap.h. */
         struct shard_tap *first;
-        uint64_t units;       /* WAL records passed to the taps so far. */
+        uint64_t records;     /* WAL records passed to the taps so far. */
         bool in_group, joins; /* An atomic group is open; the open group already has a record. */
     } taps;
     struct shard_shared *shared;
@@ -157,9 +157,10 @@ struct shard {
     uint32_t index, count;
     uint16_t databases;
     enum shard_pressure pressure;
-    bool waits; /* Replies may have to wait for the WAL: `gated` or tail.unfinished is set. */
-    /* Replies wait for this WAL: under `appendfsync always`, or while WAL writes lag (gate.c). */
-    bool gated;
+    bool
+        waits; /* Replies may have to wait for the WAL: `awaits_commit` or tail.unfinished is set. */
+    /* Replies wait for this WAL: under `appendfsync always`, or while WAL writes lag (commit_wait.c). */
+    bool awaits_commit;
     /* Some shard's WAL has failed, so replies do not wait for the cut. Read once per loop
      * iteration. */
     bool lifted;
@@ -167,8 +168,10 @@ struct shard {
      * commands evicts, or is refused because of maxmemory or the disk. On several shards, the
      * home shard has the flag (cross.h). */
     bool runs_to_end;
-    uint64_t gate_lsn;  /* The highest WAL position that the running command has read or written. */
-    uint64_t *slot_lsn; /* The WAL position of each slot's last write, maintained while `gated`. */
+    uint64_t
+        commit_lsn; /* The highest WAL position that the running command has read or written. */
+    uint64_t *
+        slot_lsn; /* The WAL position of each slot's last write, maintained while `awaits_commit`. */
     /* The multi-shard transactions in this WAL, and this shard's view of the cut. */
     struct journal_tail tail;
     struct shard_tx tx;
@@ -181,7 +184,7 @@ struct shard {
     struct waiters waiters;  /* Keys that blocking commands wait for (block.h). */
     struct buf served;       /* Scratch buffer for the reply to a blocked client. */
     /* Called when a blocked client has been unregistered here. `reply` is its reply, in its
-     * protocol, and must wait for gate_lsn. The buffer is borrowed. It is NULL if another thread
+     * protocol, and must wait for commit_lsn. The buffer is borrowed. It is NULL if another thread
      * answers the client. */
     void (*on_served)(struct shard *c, struct waiter_part *p, struct buf *reply);
     struct shard_serving {
@@ -225,7 +228,7 @@ struct shard {
     /* Notified when more of the WAL can be read (replay.h). */
     struct log_listener *listeners;
     /* If set, it is called before each WAL record that recovery replays. */
-    void (*on_replay)(struct shard *s, const struct journal_unit *u);
+    void (*on_replay)(struct shard *s, const struct journal_record *u);
     /* Called when a command reaches a threshold of shared->notable. */
     void (*on_notable)(struct shard *c, const struct request *rq, uint64_t duration_ns,
                        uint64_t reply_bytes);
@@ -261,17 +264,17 @@ MUST_CHECK enum rc shard_replay_step(struct shard_replay *p, uint32_t budget_us,
 /* Returns the progress, out of journal_set_bytes(). */
 uint64_t shard_replay_bytes(const struct shard_replay *p);
 /* Returns the number of WAL records applied here. */
-uint64_t shard_replay_units(const struct shard_replay *p);
+uint64_t shard_replay_records(const struct shard_replay *p);
 void shard_replay_end(struct shard_replay *p);
-/* Gives the shard its WAL. With `gated`, replies wait for it. */
-void shard_set_journal(struct shard *s, struct journal *j, bool gated);
+/* Gives the shard its WAL. With `awaits_commit`, replies wait for it. */
+void shard_set_journal(struct shard *s, struct journal *j, bool awaits_commit);
 /* Gives the shard the tracker of the cut over all WALs. Call it after shard_set_journal(). */
 void shard_set_track(struct shard *s, struct journal_track *track);
-void shard_set_gated(struct shard *s, bool gated);
+void shard_set_awaits_commit(struct shard *s, bool awaits_commit);
 /* Starts expiry and the other background tasks. */
 void shard_start_upkeep(struct shard *s);
 
-/* Runs and counts one data command, which writes its reply. Sets s->gate_lsn to the WAL position
+/* Runs and counts one data command, which writes its reply. Sets s->commit_lsn to the WAL position
  * that must be safe before the reply may leave, or to 0. */
 void shard_run(struct shard *s, const struct request *rq, struct reply *reply);
 /* Like shard_run(), for one part of a call that another shard counts. Only its time is added
@@ -286,7 +289,7 @@ void shard_run_part(struct shard *s, const struct request *rq, struct reply *rep
  * Use them only for transactions that may write, and within one loop iteration. They do nothing
  * without a WAL or a tap.
  *
- * After shard_tx_end(), s->gate_lsn is what this part's reply waits for. The part is unfinished
+ * After shard_tx_end(), s->commit_lsn is what this part's reply waits for. The part is unfinished
  * until all parts are inside the cut. While a shard has an unfinished part, all its replies
  * wait, including those to reads. */
 void shard_tx_begin(struct shard *s, uint64_t txid, uint64_t shards_mask);
@@ -320,7 +323,7 @@ void shard_reply_refused(struct reply *reply, enum rc rc);
 void shard_refuse(struct shard *s, const struct cmd_spec *spec, enum rc rc, struct reply *reply);
 void shard_run_admitted(struct shard *s, const struct request *rq, int64_t now_ms,
                         struct reply *reply, bool part);
-/* True if any of these keys exists at the transaction's time now_ms. Sets gate_lsn. */
+/* True if any of these keys exists at the transaction's time now_ms. Sets commit_lsn. */
 bool shard_has_any(struct shard *s, int64_t now_ms, uint8_t db, const struct bytes *keys,
                    uint32_t count, uint32_t step);
 /* Implements WATCH for keys of this shard (watching.c). A watcher is a number that is never
@@ -333,8 +336,8 @@ void shard_unwatch(struct shard *s, uint64_t watcher);
 bool shard_unwatch_changed(struct shard *s, uint64_t watcher, int64_t now_ms);
 /* Returns the WAL position that a reply must wait for if it may show anything in the shard's
  * current state, or 0. The caller must hold the shard. */
-uint64_t shard_gate(const struct shard *s);
-/* Returns the WAL position up to which gated replies may leave. */
+uint64_t shard_commit_lsn(const struct shard *s);
+/* Returns the WAL position up to which waiting replies may leave. */
 uint64_t shard_released(const struct shard *s);
 /* Publishes this WAL's progress to the other shards, after on_durable or on_written. Returns the
  * mask of shards to wake. */
@@ -351,16 +354,16 @@ static inline bool shard_cut_moved(const struct shard *s)
                                        (journal_track_broken(t->shared) != 0) != s->lifted);
 }
 /* Starts a loop iteration: reads the tick counter and computes the memory pressure. */
-void shard_pass_begin(struct shard *s);
+void shard_begin_iteration(struct shard *s);
 /* Publishes the WAL's statistics to other threads. */
 void shard_show_log(struct shard *s);
 void shard__resume_expiry(struct shard *s);
 /* Ends a loop iteration: writes its WAL records as one frame. */
-static inline void shard_pass_end(struct shard *s)
+static inline void shard_end_iteration(struct shard *s)
 {
     if (s->expiry_rests) shard__resume_expiry(s);
     if (s->journal == NULL) return;
-    journal_pass(s->journal, s->reactor.wall_us);
+    journal_end_iteration(s->journal, s->reactor.wall_us);
     shard_show_log(s);
 }
 /* Returns the latest position of the WAL, or 0 without one. */

@@ -28,9 +28,9 @@ void shard__tell_taps(struct shard *s, const struct journal_head *head, const st
                       uint32_t argc)
 {
     for (struct shard_tap *t = s->taps.first; t != NULL; t = t->next)
-        if (t->unit != NULL) t->unit(t, head, s->taps.joins, args, argc);
+        if (t->record != NULL) t->record(t, head, s->taps.joins, args, argc);
     s->taps.joins = s->taps.in_group;
-    s->taps.units++;
+    s->taps.records++;
 }
 
 static void tell_group(const struct shard *s, bool begins)

@@ -15,8 +15,8 @@ struct shard_tap {
     /* Receives a WAL record in the middle of a command, so it should only copy it and wake a
      * task. With `joined`, it is in one atomic group with the previous record. No group is open
      * while tasks run. If a group has several txids, the last one counts. */
-    void (*unit)(struct shard_tap *t, const struct journal_head *head, bool joined,
-                 const struct bytes *args, uint32_t argc);
+    void (*record)(struct shard_tap *t, const struct journal_head *head, bool joined,
+                   const struct bytes *args, uint32_t argc);
     /* The remaining callbacks may be NULL. They serve taps that translate effects into other
      * commands. This one is called before and after each atomic group. */
     void (*group)(bool begins);
@@ -28,7 +28,7 @@ struct shard_tap {
      * groups. `ids` holds the removed entries as struct stream_id. */
     void (*trimmed)(const struct db_key *key, const struct record *r, struct bytes ids,
                     bool delref);
-    /* One tap per shard may set this instead of `unit`, and may be added at any time. It is
+    /* One tap per shard may set this instead of `record`, and may be added at any time. It is
      * called before an effect on keys is logged, with the command's time or 0. It may log an
      * engine's records, which form an atomic group with the effect if it calls shard_tap_group()
      * first. */

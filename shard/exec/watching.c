@@ -23,7 +23,7 @@ struct judge {
     int32_t with; /* The database that it is swapped with, or -1 for a flush. */
 };
 
-static enum watch_verdict judge_time(void *ctx, const struct db_key *key, bool expired)
+static enum watch_verdict check_time(void *ctx, const struct db_key *key, bool expired)
 {
     const struct judge *j = ctx;
     if (expired) return WATCH_SAME;
@@ -39,13 +39,13 @@ void shard_unwatch(struct shard *s, uint64_t watcher)
 bool shard_unwatch_changed(struct shard *s, uint64_t watcher, int64_t now_ms)
 {
     struct judge j = {.ks = s->ks, .now_ms = now_ms};
-    watch_judge_watcher(&s->watches, watcher, judge_time, &j);
+    watch_check_watcher(&s->watches, watcher, check_time, &j);
     return watch_drop(&s->watches, watcher);
 }
 
 /* Decides whether a flush or swap changes a watched key. An expired key counts as absent, both
  * before and after. */
-static enum watch_verdict judge_db(void *ctx, const struct db_key *key, bool expired)
+static enum watch_verdict check_db(void *ctx, const struct db_key *key, bool expired)
 {
     const struct judge *j = ctx;
     const struct record *before = db_peek(j->ks, key), *after = NULL;
@@ -69,5 +69,5 @@ void exec_touch_db(struct exec *x, uint8_t db, int32_t with)
     if (ws->count == 0) return;
     if (ws->hear != NULL) ws->hear(ws->hear_ctx, NULL);
     struct judge j = {.ks = x->ks, .now_ms = x->now_ms, .with = with};
-    watch_judge_db(ws, db, judge_db, &j);
+    watch_check_db(ws, db, check_db, &j);
 }

@@ -3,7 +3,7 @@
  *
  *   oldest chunk          …           newest chunk
  *   │frame│frame│frame│ → │…│ →  │frame│frame│ open frame ⋯ next      limit│
- *         ^written               ^seal_at (later frames wait for journal_pass())
+ *         ^written               ^seal_at (later frames wait for journal_end_iteration())
  *
  * A full frame is closed and the next one begins in a new chunk. The two are chained only if
  * this happens inside a record group or inside a record larger than a frame. Checksums,
@@ -16,7 +16,7 @@
 #define SPARE_KEPT 2u
 /* A record group begins only where this much space is left, so that the header of its first
  * record is never split between frames. */
-#define GROUP_ROOM_MIN (FRAME_HEAD_BYTES + CIPHER_HEAD_BYTES + UNIT_HEAD_BYTES_MAX)
+#define GROUP_ROOM_MIN (FRAME_HEAD_BYTES + CIPHER_HEAD_BYTES + RECORD_HEAD_BYTES_MAX)
 
 uint64_t journal__lsn(const struct journal *j)
 {
@@ -155,7 +155,7 @@ static void frame_open(struct journal *j)
     assert_slow(j->frame == NULL);
     j->frame = j->next;
     j->next += head_bytes(j);
-    j->frame_units = 0;
+    j->frame_records = 0;
 }
 
 static void frame_close(struct journal *j, uint8_t flags)
@@ -176,7 +176,7 @@ static void frame_close(struct journal *j, uint8_t flags)
         .flags = flags,
         .log = j->log,
         .generation = j->generation,
-        .count = j->frame_units,
+        .count = j->frame_records,
         .length = (uint32_t)(j->next - j->frame - FRAME_HEAD_BYTES),
         .lsn = frame_lsn(j),
         .epoch = j->epoch,
@@ -185,7 +185,7 @@ static void frame_close(struct journal *j, uint8_t flags)
     j->frame = NULL;
     j->chained = (flags & FRAME_LAST) == 0;
     j->frames++;
-    j->units += h.count;
+    j->records += h.count;
     j->bytes += FRAME_HEAD_BYTES + h.length;
 }
 
@@ -269,13 +269,13 @@ static void put(struct journal *j, const uint8_t *data, size_t len)
     }
 }
 
-static void put_unit(struct journal *j, const struct journal_head *head, const struct bytes *args,
-                     uint32_t argc, size_t size)
+static void put_record(struct journal *j, const struct journal_head *head, const struct bytes *args,
+                       uint32_t argc, size_t size)
 {
-    uint8_t small[UNIT_HEAD_BYTES_MAX];
-    j->frame_units++;
+    uint8_t small[RECORD_HEAD_BYTES_MAX];
+    j->frame_records++;
     if (head->txid != 0) note_tx(j, journal__lsn(j));
-    put(j, small, journal_unit_encode_head(small, head, j->group_has_units, size));
+    put(j, small, journal_record_encode_head(small, head, j->group_has_records, size));
     for (uint32_t i = 0; i < argc; i++) {
         uint8_t *end = varint_put(small, args[i].len);
         put(j, small, (size_t)(end - small));
@@ -289,7 +289,7 @@ static COLD void append_slow(struct journal *j, const struct journal_head *head,
 {
     size_t whole = size + varint_len(size);
     size_t room = (size_t)(j->limit - j->next);
-    if (!j->group_has_units) {
+    if (!j->group_has_records) {
         /* The record is not joined to the previous one, so move it to a new frame if it fits in
          * one. */
         bool fits_alone = whole + FRAME_HEAD_BYTES + CIPHER_BYTES <= FRAME_BYTES_MAX;
@@ -303,7 +303,7 @@ static COLD void append_slow(struct journal *j, const struct journal_head *head,
         if (j->limit - j->next <= head_bytes(j)) chunk_next(j);
         frame_open(j);
     }
-    put_unit(j, head, args, argc, size);
+    put_record(j, head, args, argc, size);
     /* A chain of frames ends with its record or group; nothing else may follow in it. */
     if (!j->in_group && j->chained) frame_close(j, FRAME_LAST);
 }
@@ -311,17 +311,17 @@ static COLD void append_slow(struct journal *j, const struct journal_head *head,
 void journal_append(struct journal *j, const struct journal_head *head, const struct bytes *args,
                     uint32_t argc)
 {
-    assert_slow(!j->closing && (j->in_group || !j->group_has_units));
-    size_t size = journal_unit_size(head, args, argc);
+    assert_slow(!j->closing && (j->in_group || !j->group_has_records));
+    size_t size = journal_record_size(head, args, argc);
     size_t most = size + 10 + FRAME_HEAD_BYTES + CIPHER_HEAD_BYTES;
     if (unlikely((size_t)(j->limit - j->next) < most)) {
         append_slow(j, head, args, argc, size);
-        j->group_has_units = j->in_group;
+        j->group_has_records = j->in_group;
         return;
     }
     if (j->frame == NULL) frame_open(j);
     uint8_t *p = j->next;
-    p += journal_unit_encode_head(p, head, j->group_has_units, size);
+    p += journal_record_encode_head(p, head, j->group_has_records, size);
     for (uint32_t i = 0; i < argc; i++) {
         p = varint_put(p, args[i].len);
         if (likely(args[i].len > 0)) memcpy(p, args[i].data, args[i].len);
@@ -329,8 +329,8 @@ void journal_append(struct journal *j, const struct journal_head *head, const st
     }
     j->next = p;
     assert_slow(j->next <= j->limit);
-    j->frame_units++;
-    j->group_has_units = j->in_group;
+    j->frame_records++;
+    j->group_has_records = j->in_group;
     if (unlikely(head->txid != 0)) note_tx(j, journal__lsn(j) - varint_len(size) - size);
 }
 
@@ -350,7 +350,7 @@ void journal_group_end(struct journal *j)
 {
     assert(j->in_group);
     j->in_group = false;
-    j->group_has_units = false;
+    j->group_has_records = false;
     if (unlikely(j->chained)) frame_close(j, FRAME_LAST);
 }
 

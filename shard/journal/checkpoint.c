@@ -85,7 +85,7 @@ void journal_beside(struct journal *j, const struct journal *k)
 uint64_t journal_checkpoint_write(struct journal *k, int64_t wall_us)
 {
     assert(k->background && !k->closing);
-    journal_pass(k, wall_us);
+    journal_end_iteration(k, wall_us);
     return journal__lsn(k) - k->written;
 }
 

@@ -18,7 +18,7 @@ struct journal_checkpoint;
  * generation numbers are used up. */
 MUST_CHECK enum rc journal_checkpoint_begin(struct journal_set *set,
                                             struct journal_checkpoint **out);
-/* Creates the checkpoint's log for the shard of `j`. Call it after journal_pass(j): the
+/* Creates the checkpoint's log for the shard of `j`. Call it after journal_end_iteration(j): the
  * checkpoint replaces everything appended to `j` so far. Nothing is written yet. */
 struct journal *journal_checkpoint_log(struct journal_checkpoint *cp, const struct journal *j,
                                        struct io *io, struct timer_wheel *timers);

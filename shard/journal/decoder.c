@@ -12,13 +12,14 @@
 
 struct log_decoder {
     struct log_pos at;    /* Position of the next frame. */
-    struct log_pos whole; /* All records before this position were returned or are in `units`. */
+    struct log_pos whole; /* All records before this position were returned or are in `records`. */
     uint64_t end;
     struct bytes frames; /* Frames supplied but not yet decoded. */
     struct buf chain;    /* Bodies of a chain of frames whose last frame has not arrived. */
     bool chained;
-    struct bytes units; /* Records of complete groups, not yet returned. */
-    uint64_t units_lsn; /* LSN of units.data[0], valid while that is in the chain's first frame. */
+    struct bytes records; /* Records of complete groups, not yet returned. */
+    uint64_t
+        records_lsn; /* LSN of records.data[0], valid while that is in the chain's first frame. */
     uint64_t frame_lsn; /* LSN of the chain's first frame. */
     int64_t hlc_us;
     struct journal__args args;
@@ -105,7 +106,7 @@ static enum rc take_frame(struct log_decoder *d)
         d->frame_lsn = h.lsn;
         d->first_lsn =
             h.lsn + FRAME_HEAD_BYTES + ((h.flags & FRAME_ENCRYPTED) != 0 ? CIPHER_HEAD_BYTES : 0);
-        d->units_lsn = d->first_lsn;
+        d->records_lsn = d->first_lsn;
         d->hlc_us = h.hlc_us;
     }
     d->chained = !last;
@@ -113,7 +114,7 @@ static enum rc take_frame(struct log_decoder *d)
     d->at.chain = h.crc;
     d->frames = bytes_view(d->frames.data + FRAME_HEAD_BYTES + h.length,
                            d->frames.len - FRAME_HEAD_BYTES - h.length);
-    if (last) d->units = body;
+    if (last) d->records = body;
     return RC_OK;
 }
 
@@ -121,40 +122,40 @@ static enum rc take_frame(struct log_decoder *d)
  * first in its frame has the frame's LSN. */
 static bool is_beyond(const struct log_decoder *d)
 {
-    return (d->units_lsn == d->first_lsn ? d->frame_lsn : d->units_lsn) >= d->end;
+    return (d->records_lsn == d->first_lsn ? d->frame_lsn : d->records_lsn) >= d->end;
 }
 
-static enum rc take_unit(struct log_decoder *d, struct journal_unit *out)
+static enum rc take_record(struct log_decoder *d, struct journal_record *out)
 {
-    struct journal_unit_raw raw;
+    struct journal_record_raw raw;
     uint32_t argc = 0;
-    if (journal_unit_decode(d->units.data, d->units.len, &raw) != RC_OK)
+    if (journal_record_decode(d->records.data, d->records.len, &raw) != RC_OK)
         return nonsense(d, "a malformed record");
     enum rc rc = journal__args_decode(&d->args, raw.args, &argc);
     if (rc == RC_CORRUPT) return nonsense(d, "a record with a malformed argument");
     if (rc != RC_OK) return rc;
-    *out = (struct journal_unit){.lsn = d->frame_lsn,
-                                 .txid = raw.txid,
-                                 .shards_mask = raw.shards_mask,
-                                 .args = d->args.at,
-                                 .argc = argc,
-                                 .opcode = raw.opcode,
-                                 .slot = raw.slot,
-                                 .db = raw.db,
-                                 .engine = raw.engine,
-                                 .joined = (raw.flags & UNIT_JOINED) != 0,
-                                 .log = d->at.log,
-                                 .logs = d->at.logs,
-                                 .wall_ms = d->hlc_us / 1000};
-    d->units = bytes_view(d->units.data + raw.bytes, d->units.len - raw.bytes);
-    d->units_lsn += raw.bytes;
+    *out = (struct journal_record){.lsn = d->frame_lsn,
+                                   .txid = raw.txid,
+                                   .shards_mask = raw.shards_mask,
+                                   .args = d->args.at,
+                                   .argc = argc,
+                                   .opcode = raw.opcode,
+                                   .slot = raw.slot,
+                                   .db = raw.db,
+                                   .engine = raw.engine,
+                                   .joined = (raw.flags & RECORD_JOINED) != 0,
+                                   .log = d->at.log,
+                                   .logs = d->at.logs,
+                                   .wall_ms = d->hlc_us / 1000};
+    d->records = bytes_view(d->records.data + raw.bytes, d->records.len - raw.bytes);
+    d->records_lsn += raw.bytes;
     return RC_OK;
 }
 
-enum rc log_decoder_next(struct log_decoder *d, struct journal_unit *out, struct buf *why)
+enum rc log_decoder_next(struct log_decoder *d, struct journal_record *out, struct buf *why)
 {
     enum rc rc = d->what == NULL ? RC_OK : RC_CORRUPT;
-    while (rc == RC_OK && d->units.len == 0) {
+    while (rc == RC_OK && d->records.len == 0) {
         if (!d->chained) {
             d->whole = d->at;
             d->chain.len = 0;
@@ -162,10 +163,10 @@ enum rc log_decoder_next(struct log_decoder *d, struct journal_unit *out, struct
         }
         if (d->frames.len == 0) return RC_AGAIN;
         rc = take_frame(d);
-        if (rc == RC_OK && d->units.len > 0 && is_beyond(d)) d->units.len = 0;
+        if (rc == RC_OK && d->records.len > 0 && is_beyond(d)) d->records.len = 0;
     }
-    if (rc == RC_OK) rc = take_unit(d, out);
-    if (rc == RC_OK && d->units.len > 0 && is_beyond(d)) d->units.len = 0;
+    if (rc == RC_OK) rc = take_record(d, out);
+    if (rc == RC_OK && d->records.len > 0 && is_beyond(d)) d->records.len = 0;
     if (rc == RC_CORRUPT)
         buf_addf(why, "generation %" PRIu64 " log %u at %" PRIu64 ": %s", d->at.generation,
                  d->at.log, d->at.lsn, d->what);

@@ -27,7 +27,7 @@ void log_decoder_give(struct log_decoder *d, struct bytes frames);
 /* Returns the next record, borrowed until the next call on `d`. No record of a group is returned
  * before the whole group has arrived. RC_AGAIN: supply more frames. RC_CORRUPT is permanent, and
  * *why says what is wrong and where. RC_NOMEM may be retried. */
-MUST_CHECK enum rc log_decoder_next(struct log_decoder *d, struct journal_unit *out,
+MUST_CHECK enum rc log_decoder_next(struct log_decoder *d, struct journal_record *out,
                                     struct buf *why);
 /* Returns the position at which a reader that stops after RC_AGAIN can resume. All records
  * before it were returned, and none after it. */

@@ -141,7 +141,7 @@ struct journal *journal_open_beside(struct journal_set *set, uint32_t log, struc
 
 /* ---- the end of an event-loop iteration */
 
-void journal_pass(struct journal *j, int64_t wall_us)
+void journal_end_iteration(struct journal *j, int64_t wall_us)
 {
     assert(!j->in_group);
     if (journal__lsn(j) != j->sealed) {
@@ -193,7 +193,7 @@ void journal_stats_read(const struct journal *j, struct journal_stats *out)
         .durable_lsn = j->synced,
         .generation = j->generation,
         .frames = j->frames,
-        .units = j->units,
+        .records = j->records,
         .bytes = j->bytes,
         .syncs = j->syncs,
         .segments = j->segments,

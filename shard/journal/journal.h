@@ -2,7 +2,7 @@
  * effects per shard, all in one directory. This module sees opcodes, slots and bytes, never
  * values.
  *
- * A "unit" is a WAL record: one effect. The records of one event-loop iteration (a "pass") are
+ * A WAL record holds one effect. The records of one event-loop iteration are
  * packed into checksummed frames. An LSN is a byte position in one log. A generation is a set of
  * logs written together; a new one begins after a crash or when the number of shards changes.
  * docs/internals/formats/journal.md describes every byte.
@@ -65,7 +65,7 @@ uint32_t journal_dir_logs(struct io *io, const char *dir);
 void journal_set_close(struct journal_set *set);
 
 /* A decoded WAL record. */
-struct journal_unit {
+struct journal_record {
     uint64_t lsn;  /* LSN of the frame in which the record begins. */
     uint64_t txid; /* 0 unless the record belongs to a cross-shard transaction. */
     /* With a txid: bit mask of the logs that hold records of the transaction. */
@@ -89,7 +89,7 @@ struct journal_unit {
 struct journal_replay;
 struct journal_replay_opts {
     uint32_t shard, shards;
-    bool (*apply)(void *ctx, const struct journal_unit *u);
+    bool (*apply)(void *ctx, const struct journal_record *u);
     void *ctx;
 };
 MUST_CHECK enum rc journal_replay_open(struct journal_set *set, struct io *io,
@@ -125,15 +125,15 @@ struct journal_events {
     /* Called when everything below `lsn` is on disk. */
     void (*on_durable)(void *ctx, uint64_t lsn);
     /* Optional. Called when journal_safe_lsn() may have advanced without a call of on_durable:
-     * from journal_pass(), journal_close() or an I/O completion. */
+     * from journal_end_iteration(), journal_close() or an I/O completion. */
     void (*on_written)(void *ctx);
     /* Optional. Called from journal_append() when the appended data may not fit the prepared
-     * segments, so that journal_pass() may not hand all of it to the kernel.
+     * segments, so that journal_end_iteration() may not hand all of it to the kernel.
      * journal_makes_wait() is true from then on. */
     void (*on_overflow)(void *ctx);
     /* Called with `on` true when this log cannot be written (RC_NOSPACE or RC_IO); all shards
      * should then refuse writes with MISCONF. Called with `on` false when space is available
-     * again, but never after RC_IO. The call may come from journal_pass(), journal_open(),
+     * again, but never after RC_IO. The call may come from journal_end_iteration(), journal_open(),
      * journal_close(), an I/O completion or a timer. */
     void (*on_refuse)(void *ctx, bool on, enum rc rc);
 };
@@ -176,7 +176,7 @@ void journal_group_end(struct journal *j);
 /* Ends an event-loop iteration: closes the current frame, if any, and writes it according to the
  * fsync policy. Unless journal_makes_wait() is true, the kernel has the data on return, so
  * writes acknowledged afterwards survive a kill of the process. */
-void journal_pass(struct journal *j, int64_t wall_us);
+void journal_end_iteration(struct journal *j, int64_t wall_us);
 /* Returns the position after the newest record. Replies of this iteration wait for that LSN. */
 uint64_t journal_lsn(const struct journal *j);
 uint64_t journal_durable_lsn(const struct journal *j);
@@ -198,7 +198,7 @@ bool journal_makes_wait(const struct journal *j);
  * that position. The call is only needed once a record with a txid was appended. */
 void journal_cut_known(struct journal *j, uint64_t lsn);
 struct journal_stats {
-    uint64_t lsn, durable_lsn, generation, frames, units, bytes, syncs, segments;
+    uint64_t lsn, durable_lsn, generation, frames, records, bytes, syncs, segments;
     uint64_t last_sync_us, delayed_syncs;
     uint64_t gathered_bytes; /* Bytes in memory, not yet handed to the kernel. */
     bool direct;             /* The current segment uses O_DIRECT. */

@@ -234,8 +234,8 @@ struct journal__walk {
 };
 /* Callback for each record of a complete record group. `group_at` is the LSN at which the group
  * begins, which is a possible cut position. Returning false stops the walk with RC_CLOSED. */
-typedef bool journal__on_unit(void *ctx, const struct journal_unit_raw *raw,
-                              const struct journal_unit *unit, uint64_t group_at);
+typedef bool journal__on_record(void *ctx, const struct journal_record_raw *raw,
+                                const struct journal_record *record, uint64_t group_at);
 MUST_CHECK enum rc journal__walk_open(struct journal__walk *w, struct io *io,
                                       const struct journal_set *set,
                                       const struct journal__generation *g, uint32_t log_index);
@@ -253,16 +253,16 @@ MUST_CHECK enum rc journal__frame_open(const uint8_t *frame, const struct journa
 MUST_CHECK enum rc journal__walk_frame(struct journal__walk *w);
 /* Calls `each` for every record of every group that the frame just read completes. Fails with
  * RC_CORRUPT (malformed records), RC_NOMEM or RC_CLOSED. */
-MUST_CHECK enum rc journal__walk_units(struct journal__walk *w, uint16_t logs,
-                                       journal__on_unit *each, void *ctx);
+MUST_CHECK enum rc journal__walk_records(struct journal__walk *w, uint16_t logs,
+                                         journal__on_record *each, void *ctx);
 
-/* ---- Deciding whether an unreadable frame is damage or the torn tail of a crash (judge.c). */
+/* ---- Deciding whether an unreadable frame is damage or the torn tail of a crash (verdict.c). */
 struct journal__verdict {
     bool damage;
     const char *proof;   /* Static text that gives the evidence of damage. */
     uint64_t torn_bytes; /* Bytes from the bad frame to the last nonzero byte of the log. */
 };
-MUST_CHECK enum rc journal__judge(struct journal__walk *w, struct journal__verdict *out);
+MUST_CHECK enum rc journal__verdict(struct journal__walk *w, struct journal__verdict *out);
 
 /* ---- Recovery (recover.c). */
 MUST_CHECK enum rc journal__recover(struct journal_set *set, struct buf *why);

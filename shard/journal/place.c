@@ -15,15 +15,15 @@ struct search { /* The state of a search in one log. */
 
 /* Looks for the change, and then for the next record group, where the log is to end. A
  * cross-shard transaction cannot be cut off in one log alone, so the end moves past it. */
-static bool see_unit(void *search, const struct journal_unit_raw *raw,
-                     const struct journal_unit *unit, uint64_t group_at)
+static bool see_record(void *search, const struct journal_record_raw *raw,
+                       const struct journal_record *record, uint64_t group_at)
 {
     struct search *s = search;
-    if (s->found && !unit->joined && s->end == UINT64_MAX) s->end = group_at;
-    if (raw->flags & UNIT_TX) s->end = UINT64_MAX;
+    if (s->found && !record->joined && s->end == UINT64_MAX) s->end = group_at;
+    if (raw->flags & RECORD_TX) s->end = UINT64_MAX;
     if (s->found) return true;
     uint64_t first = s->next;
-    s->next += s->place->changes_of(unit);
+    s->next += s->place->changes_of(record);
     s->found = first <= s->place->lsn && s->place->lsn < s->next;
     return true;
 }
@@ -42,7 +42,7 @@ static enum rc search_log(struct journal_set *set, const struct journal__generat
         if (!s.found && (w.head.flags & FRAME_FIRST)) s.next = w.head.lsn;
         if (!s.found && s.next > p->lsn) break;
         p->until_us = w.head.hlc_us;
-        rc = journal__walk_units(&w, g->logs, see_unit, &s);
+        rc = journal__walk_records(&w, g->logs, see_record, &s);
     }
     journal__walk_close(&w);
     p->generation = g->number;

@@ -11,7 +11,7 @@
 struct journal_place {
     uint32_t generation, log; /* JOURNAL_ANY searches all of them; the match must then be unique. */
     uint64_t lsn;
-    uint32_t (*changes_of)(const struct journal_unit *u);
+    uint32_t (*changes_of)(const struct journal_record *u);
     /* journal_place_find() sets the fields below, and also `generation` and `log`. */
     int64_t until_us;
     /* Where the log must be cut if later changes have the same timestamp, otherwise UINT64_MAX. */

@@ -1,4 +1,4 @@
-/* shard/journal/record.h: the on-disk format of the WAL: file headers, frames, records ("units")
+/* shard/journal/record.h: the on-disk format of the WAL: file headers, frames, records
  * and block stamps. The functions are pure, so any thread may call them.
  * docs/internals/formats/journal.md draws the format, and tests/fixtures/journal-v1 freezes it.
  * All integers are little-endian. */
@@ -23,7 +23,7 @@
 #define BLOCK_LOG_BYTES (BLOCK_BYTES - 4u)
 /* Largest size of a record header: length 10, flags 1, opcode 5, slot 2, db 1, engine 1, txid 8,
  * shards 10. */
-#define UNIT_HEAD_BYTES_MAX 38u
+#define RECORD_HEAD_BYTES_MAX 38u
 
 /* ---- A segment file is one header block followed by blocks of log data. */
 struct journal_file_head {
@@ -111,13 +111,13 @@ static inline uint32_t journal_frame_length(const uint8_t *frame)
 }
 
 /* ---- Records. */
-enum journal_unit_flag {
-    UNIT_DB = 1,     /* A database number other than 0 follows. */
-    UNIT_ENGINE = 2, /* An engine other than the keyspace follows; the opcode is that engine's. */
-    UNIT_TX = 4,     /* A txid and a shard mask follow. */
-    UNIT_JOINED = 8, /* The record is in the same group as the preceding one. */
+enum journal_record_flag {
+    RECORD_DB = 1,     /* A database number other than 0 follows. */
+    RECORD_ENGINE = 2, /* An engine other than the keyspace follows; the opcode is that engine's. */
+    RECORD_TX = 4,     /* A txid and a shard mask follow. */
+    RECORD_JOINED = 8, /* The record is in the same group as the preceding one. */
 };
-struct journal_unit_raw {
+struct journal_record_raw {
     uint64_t txid, shards_mask;
     uint32_t opcode;
     uint16_t slot;
@@ -127,16 +127,17 @@ struct journal_unit_raw {
 };
 /* Returns RC_AGAIN if the record does not end within `n` bytes, or RC_CORRUPT if it is
  * malformed. */
-MUST_CHECK enum rc journal_unit_decode(const uint8_t *p, size_t n, struct journal_unit_raw *out);
+MUST_CHECK enum rc journal_record_decode(const uint8_t *p, size_t n,
+                                         struct journal_record_raw *out);
 /* Takes the next argument off *args. Returns false at the end, or on malformed input, in which
  * case *args is not empty. */
-MUST_CHECK bool journal_unit_arg(struct bytes *args, struct bytes *out);
+MUST_CHECK bool journal_record_arg(struct bytes *args, struct bytes *out);
 
 /* Returns the size of a record without its length field. This is the first step of encoding. */
-size_t journal_unit_size(const struct journal_head *h, const struct bytes *args, uint32_t argc);
-/* Writes the record header into `out`, which has UNIT_HEAD_BYTES_MAX bytes. Returns the bytes
+size_t journal_record_size(const struct journal_head *h, const struct bytes *args, uint32_t argc);
+/* Writes the record header into `out`, which has RECORD_HEAD_BYTES_MAX bytes. Returns the bytes
  * used. */
-size_t journal_unit_encode_head(uint8_t *out, const struct journal_head *h, bool joined,
-                                size_t size);
+size_t journal_record_encode_head(uint8_t *out, const struct journal_head *h, bool joined,
+                                  size_t size);
 
 #endif

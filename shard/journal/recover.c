@@ -36,12 +36,12 @@ static bool tally_room(struct tally *t)
     return true;
 }
 
-static bool note_part(void *ctx, const struct journal_unit_raw *raw,
-                      const struct journal_unit *unit, uint64_t group_at)
+static bool note_part(void *ctx, const struct journal_record_raw *raw,
+                      const struct journal_record *record, uint64_t group_at)
 {
     struct tally *t = ctx;
-    (void)unit;
-    if ((raw->flags & UNIT_TX) == 0) return true;
+    (void)record;
+    if ((raw->flags & RECORD_TX) == 0) return true;
     if (raw->txid > t->txid) t->txid = raw->txid;
     if (!t->keeps) return true;
     struct journal_part *last = t->count == 0 ? NULL : &t->parts[t->count - 1];
@@ -66,7 +66,7 @@ static bool is_whole_of(const struct journal_file_head *h, const struct journal_
     return h->generation == g->number && h->log == log_index && h->lsn == lsn;
 }
 
-static enum rc judge_head(struct journal_set *set, const struct journal__generation *g,
+static enum rc check_head(struct journal_set *set, const struct journal__generation *g,
                           uint32_t log_index, struct journal__file *f, const uint8_t *block,
                           const char *path, struct buf *why)
 {
@@ -136,7 +136,7 @@ static enum rc check_file(struct journal_set *set, const struct journal__generat
     if (n < 0)
         rc = journal__error(why, n, "cannot read", path);
     else if (n == BLOCK_BYTES)
-        rc = judge_head(set, g, log_index, f, block, path, why);
+        rc = check_head(set, g, log_index, f, block, path, why);
     if (n >= 0) n = is_full ? (int64_t)f->bytes : written_bytes(io, fd, block, f->bytes);
     if (n < 0 && rc == RC_OK) rc = journal__error(why, n, "cannot read", path);
     f->written = n < 0 ? 0 : (uint64_t)n;
@@ -217,7 +217,7 @@ static enum rc take_frames(struct journal_set *set, struct journal__walk *w,
             w->crc = crc_before;
             return RC_OK;
         }
-        if (rc == RC_OK) rc = journal__walk_units(w, g->logs, note_part, t);
+        if (rc == RC_OK) rc = journal__walk_records(w, g->logs, note_part, t);
         if (rc == RC_CLOSED) rc = RC_NOMEM; /* note_part() only stops when it is out of memory. */
         if (rc == RC_OK && !tell(set, w->lsn - before)) return RC_CLOSED;
         if (rc != RC_OK) {
@@ -234,13 +234,13 @@ static enum rc take_frames(struct journal_set *set, struct journal__walk *w,
 
 /* Handles the end of a log's valid frames, which comes before its recorded end or in the open
  * generation. A torn tail is cut off. Damage is an error unless opts.repair is set. */
-static enum rc judge_end(struct journal_set *set, struct journal__walk *w,
+static enum rc check_end(struct journal_set *set, struct journal__walk *w,
                          struct journal__generation *g, struct journal__log *log, bool nonsense,
                          struct buf *why)
 {
     struct journal__verdict v = {0};
     const char *what = w->what;
-    enum rc rc = journal__judge(w, &v);
+    enum rc rc = journal__verdict(w, &v);
     if (rc != RC_OK) return rc;
     if (nonsense)
         v = (struct journal__verdict){.damage = true,
@@ -292,7 +292,7 @@ static enum rc recover_log(struct journal_set *set, struct journal__generation *
         g->stopped = true;
     }
     if (rc == RC_NOTFOUND || rc == RC_CORRUPT)
-        rc = judge_end(set, &w, g, log, rc == RC_CORRUPT, why);
+        rc = check_end(set, &w, g, log, rc == RC_CORRUPT, why);
     if ((rc == RC_IO || rc == RC_INVALID) && why->len == 0) {
         char where[WHERE_BYTES];
         journal__reader_where(&w.r, w.lsn, where, sizeof where);

@@ -51,17 +51,17 @@ uint64_t journal_set_bytes(const struct journal_set *set)
     return set->total_bytes;
 }
 
-static bool replay_unit(void *ctx, const struct journal_unit_raw *raw,
-                        const struct journal_unit *unit, uint64_t group_at)
+static bool replay_record(void *ctx, const struct journal_record_raw *raw,
+                          const struct journal_record *record, uint64_t group_at)
 {
     struct journal_replay *r = ctx;
     (void)raw;
     if (group_at >= r->apply_end) return true;
-    if (planted(LOSE_PART) && unit->txid % 3 == 1 && raw->shards_mask >> unit->log == 1)
+    if (planted(LOSE_PART) && record->txid % 3 == 1 && raw->shards_mask >> record->log == 1)
         return true;
-    bool mine =
-        unit->slot == JOURNAL_SLOT_ALL || slot_shard(unit->slot, r->opts.shards) == r->opts.shard;
-    return !mine || r->opts.apply(r->opts.ctx, unit);
+    bool mine = record->slot == JOURNAL_SLOT_ALL ||
+                slot_shard(record->slot, r->opts.shards) == r->opts.shard;
+    return !mine || r->opts.apply(r->opts.ctx, record);
 }
 
 static enum rc stopped(struct journal_replay *r, enum rc rc, struct buf *why)
@@ -111,8 +111,8 @@ static enum rc replay_frame(struct journal_replay *r, struct buf *why)
     uint64_t before = w->lsn;
     enum rc rc = journal__walk_frame(w);
     if (rc == RC_OK)
-        rc = journal__walk_units(w, r->set->manifest.generations[r->generation].logs, replay_unit,
-                                 r);
+        rc = journal__walk_records(w, r->set->manifest.generations[r->generation].logs,
+                                   replay_record, r);
     if (rc != RC_OK) return stopped(r, rc, why);
     r->done_bytes += w->lsn - before;
     return RC_OK;

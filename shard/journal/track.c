@@ -257,7 +257,7 @@ static uint64_t publish_risen(struct journal_track *t, uint32_t log, const uint6
 {
     uint64_t wake = 0;
     for (uint32_t l = 0; l < t->logs; l++) {
-        if (planted(OWN_GATE)) {
+        if (planted(OWN_WAL_ONLY)) {
             if (l == log) wake |= publish(t, l, t->end[l]);
             continue;
         }

@@ -126,7 +126,7 @@ enum rc journal__args_decode(struct journal__args *a, struct bytes args, uint32_
 {
     uint32_t argc = 0;
     struct bytes arg;
-    while (journal_unit_arg(&args, &arg)) {
+    while (journal_record_arg(&args, &arg)) {
         if (argc == a->cap && !args_grow(a)) return RC_NOMEM;
         a->at[argc++] = arg;
     }
@@ -134,12 +134,12 @@ enum rc journal__args_decode(struct journal__args *a, struct bytes args, uint32_
     return args.len == 0 ? RC_OK : RC_CORRUPT;
 }
 
-struct group_run {                 /* The context shared by a sequence of records. */
-    uint64_t frame_lsn, units_lsn; /* LSN of the frame, and of its first record. */
+struct group_run {                   /* The context shared by a sequence of records. */
+    uint64_t frame_lsn, records_lsn; /* LSN of the frame, and of its first record. */
     int64_t hlc_us;
     uint16_t logs;
     bool one_group; /* The records come from a chain, so all but the first must be joined. */
-    journal__on_unit *each;
+    journal__on_record *each;
     void *ctx;
 };
 
@@ -147,17 +147,17 @@ struct group_run {                 /* The context shared by a sequence of record
  * frame's LSN, so that a cut there drops the whole frame. */
 static uint64_t group_lsn(const struct group_run *run, size_t at)
 {
-    return at == 0 ? run->frame_lsn : run->units_lsn + at;
+    return at == 0 ? run->frame_lsn : run->records_lsn + at;
 }
 
-static enum rc run_unit(struct journal__walk *w, const struct group_run *run,
-                        const struct journal_unit_raw *raw, uint64_t group_at)
+static enum rc run_record(struct journal__walk *w, const struct group_run *run,
+                          const struct journal_record_raw *raw, uint64_t group_at)
 {
-    struct journal_unit unit = {
+    struct journal_record record = {
         .lsn = run->frame_lsn,
         .txid = raw->txid,
         .shards_mask = raw->shards_mask,
-        .joined = (raw->flags & UNIT_JOINED) != 0,
+        .joined = (raw->flags & RECORD_JOINED) != 0,
         .opcode = raw->opcode,
         .slot = raw->slot,
         .db = raw->db,
@@ -166,27 +166,27 @@ static enum rc run_unit(struct journal__walk *w, const struct group_run *run,
         .logs = run->logs,
         .wall_ms = run->hlc_us / 1000,
     };
-    enum rc rc = journal__args_decode(&w->args, raw->args, &unit.argc);
+    enum rc rc = journal__args_decode(&w->args, raw->args, &record.argc);
     if (rc == RC_CORRUPT) return nonsense(w, "a record with a malformed argument");
     if (rc != RC_OK) return rc;
-    unit.args = w->args.at;
-    return run->each(run->ctx, raw, &unit, group_at) ? RC_OK : RC_CLOSED;
+    record.args = w->args.at;
+    return run->each(run->ctx, raw, &record, group_at) ? RC_OK : RC_CLOSED;
 }
 
 /* Passes the records in p[0 … n) to the callback. The last one must end exactly at `n`. */
-static enum rc run_units(struct journal__walk *w, const struct group_run *run, const uint8_t *p,
-                         size_t n, uint64_t group_at)
+static enum rc run_records(struct journal__walk *w, const struct group_run *run, const uint8_t *p,
+                           size_t n, uint64_t group_at)
 {
     for (size_t at = 0; at < n;) {
-        struct journal_unit_raw raw;
-        enum rc rc = journal_unit_decode(p + at, n - at, &raw);
+        struct journal_record_raw raw;
+        enum rc rc = journal_record_decode(p + at, n - at, &raw);
         if (rc != RC_OK) return nonsense(w, "a record that does not end within its frame");
-        bool joined = (raw.flags & UNIT_JOINED) != 0;
+        bool joined = (raw.flags & RECORD_JOINED) != 0;
         if (at == 0 && joined) return nonsense(w, "a record that continues a missing group");
         if (at > 0 && !joined && run->one_group)
             return nonsense(w, "a chain of frames with a second record group");
         if (!joined && !run->one_group) group_at = group_lsn(run, at);
-        rc = run_unit(w, run, &raw, group_at);
+        rc = run_record(w, run, &raw, group_at);
         if (rc != RC_OK) return rc;
         at += raw.bytes;
     }
@@ -201,8 +201,8 @@ static enum rc last_group(struct journal__walk *w, size_t *out)
     while (at < w->head.length) {
         const uint8_t *p = w->body + at;
         size_t n = w->head.length - at;
-        struct journal_unit_raw raw;
-        enum rc rc = journal_unit_decode(p, n, &raw);
+        struct journal_record_raw raw;
+        enum rc rc = journal_record_decode(p, n, &raw);
         if (rc == RC_CORRUPT) return nonsense(w, "a malformed record");
         uint64_t size = 0;
         if (rc == RC_AGAIN) {
@@ -210,10 +210,10 @@ static enum rc last_group(struct journal__walk *w, size_t *out)
              * it begins a group. If the flags are in the next frame too, it is joined, because a
              * group never begins that close to the end of a frame. */
             const uint8_t *flags = varint_get(p, p + n, &size);
-            if (flags != NULL && flags < p + n && (*flags & UNIT_JOINED) == 0) group = at;
+            if (flags != NULL && flags < p + n && (*flags & RECORD_JOINED) == 0) group = at;
             break;
         }
-        if ((raw.flags & UNIT_JOINED) == 0) group = at;
+        if ((raw.flags & RECORD_JOINED) == 0) group = at;
         at += raw.bytes;
     }
     *out = group;
@@ -233,7 +233,7 @@ static enum rc chain_begin(struct journal__walk *w, struct group_run *run)
     if (w->head.length == 0)
         return nonsense(w, "a chain of frames that begins with an empty frame");
     enum rc rc = last_group(w, &group);
-    if (rc == RC_OK) rc = run_units(w, run, w->body, group, 0);
+    if (rc == RC_OK) rc = run_records(w, run, w->body, group, 0);
     if (rc != RC_OK) return rc;
     w->chain.len = 0;
     if (!chain_add(w, w->body + group, w->head.length - group)) return RC_NOMEM;
@@ -249,7 +249,7 @@ static enum rc chain_end(struct journal__walk *w, struct group_run *run)
     run->frame_lsn = w->chain_lsn;
     run->hlc_us = w->chain_hlc_us;
     run->one_group = true;
-    enum rc rc = run_units(w, run, w->chain.data, w->chain.len, group_at);
+    enum rc rc = run_records(w, run, w->chain.data, w->chain.len, group_at);
     if (rc != RC_OK) return rc;
     w->chain_at = JOURNAL_LSN_OPEN;
     w->chain.len = 0;
@@ -257,19 +257,20 @@ static enum rc chain_end(struct journal__walk *w, struct group_run *run)
     return RC_OK;
 }
 
-enum rc journal__walk_units(struct journal__walk *w, uint16_t logs, journal__on_unit *each,
-                            void *ctx)
+enum rc journal__walk_records(struct journal__walk *w, uint16_t logs, journal__on_record *each,
+                              void *ctx)
 {
     struct group_run run = {.frame_lsn = w->head.lsn,
-                            .units_lsn = w->head.lsn + FRAME_HEAD_BYTES +
-                                         (w->head.flags & FRAME_ENCRYPTED ? CIPHER_HEAD_BYTES : 0),
+                            .records_lsn =
+                                w->head.lsn + FRAME_HEAD_BYTES +
+                                (w->head.flags & FRAME_ENCRYPTED ? CIPHER_HEAD_BYTES : 0),
                             .hlc_us = w->head.hlc_us,
                             .logs = logs,
                             .each = each,
                             .ctx = ctx};
     bool first = (w->head.flags & FRAME_FIRST) != 0;
     bool last = (w->head.flags & FRAME_LAST) != 0;
-    if (first && last) return run_units(w, &run, w->body, w->head.length, 0);
+    if (first && last) return run_records(w, &run, w->body, w->head.length, 0);
     if (first) return chain_begin(w, &run);
     if (!chain_add(w, w->body, w->head.length)) return RC_NOMEM;
     return last ? chain_end(w, &run) : RC_OK;

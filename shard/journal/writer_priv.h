@@ -53,8 +53,8 @@ struct journal {
     uint8_t *next, *limit; /* Free space in the newest chunk. */
     uint8_t *frame;        /* Header of the open frame, or NULL. */
     size_t grant;          /* Reservations up to this size succeed without further checks. */
-    uint32_t frame_units;
-    bool in_group, group_has_units;
+    uint32_t frame_records;
+    bool in_group, group_has_records;
     bool chained;          /* The open frame continues a chain of frames. */
     uint64_t chain_lsn;    /* LSN at which that chain begins. */
     struct cipher *cipher; /* NULL if frames are not encrypted. */
@@ -145,7 +145,7 @@ struct journal {
 
     uint64_t run_lsn; /* The LSN at journal_open(). Files from here on were created by this run. */
 
-    uint64_t frames, units, bytes, syncs, segments, last_sync_us, delayed_syncs;
+    uint64_t frames, records, bytes, syncs, segments, last_sync_us, delayed_syncs;
 };
 
 uint64_t journal__lsn(const struct journal *j);

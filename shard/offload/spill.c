@@ -89,7 +89,7 @@ static bool may_go(const struct record *r)
            tier_settings.min_value_bytes;
 }
 
-/* A load builds a large value by many units in a row: the key of the last one stays. */
+/* A load builds a large value by many WAL records in a row: the key of the last one stays. */
 static bool is_in_use(const struct tier *t, const struct candidate *c)
 {
     const struct shard *s = t->shard;

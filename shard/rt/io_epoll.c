@@ -250,7 +250,8 @@ static void stream_ended(struct io_stream *s, int32_t err)
 /* One share of what the socket holds. */
 static void recv_some(struct epoll_io *e, struct io_stream *s)
 {
-    size_t share = PASS_CONN_BYTES_MAX > e->buffer_bytes ? PASS_CONN_BYTES_MAX : e->buffer_bytes;
+    size_t share =
+        ITERATION_CONN_BYTES_MAX > e->buffer_bytes ? ITERATION_CONN_BYTES_MAX : e->buffer_bytes;
     while (wants_data(s) && share > 0 && e->pool_used < e->pool_bytes) {
         uint8_t *into = e->pool + e->pool_used;
         size_t cap = e->pool_bytes - e->pool_used;

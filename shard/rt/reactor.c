@@ -21,7 +21,7 @@
 #include "shard/base/assert.h"
 #include "shard/base/limits.h"
 
-#define PASS_CPU_EVERY 64
+#define ITERATION_CPU_EVERY 64
 #define LONG_TURN_NS 1000000u
 /* The CPU clock is read after this long. A tick is a nanosecond or less. */
 #define CPU_READ_TICKS LONG_TURN_NS
@@ -114,7 +114,7 @@ void reactor_init(struct reactor *r, uint32_t core, struct io *io, const struct 
                           .handler = handler,
                           .core = core,
                           .rest = {.leave = leave, .back = back},
-                          .pass_cpu_every = PASS_CPU_EVERY};
+                          .iteration_cpu_every = ITERATION_CPU_EVERY};
     task_queue_init(&r->tasks, clock);
     reactor_read_clocks(r);
     r->timers = timer_wheel_new(reactor_mono_ms(r));
@@ -197,7 +197,7 @@ static void measured_work(struct reactor *r)
 {
     uint64_t before = clock_thread_cpu_ns();
     work(r);
-    stat_add(&r->pass_cpu, clock_thread_cpu_ns() - before);
+    stat_add(&r->iteration_cpu, clock_thread_cpu_ns() - before);
 }
 
 /* Sampling would miss a rare stall, and reading the CPU clock in every turn is too expensive. So it is read once in a while, and
@@ -213,7 +213,7 @@ static void look_for_stall(struct reactor *r, uint64_t now_ticks)
     r->cpu_read_ticks = now_ticks;
     if (is_first || spent_ns < earlier_ns + LONG_TURN_NS) return;
     uint64_t turn_ns = spent_ns - earlier_ns;
-    if (turn_ns > r->pass_cpu.max_ns) stat_set(&r->pass_cpu.max_ns, turn_ns);
+    if (turn_ns > r->iteration_cpu.max_ns) stat_set(&r->iteration_cpu.max_ns, turn_ns);
     if (r->on_long_turn != NULL) r->on_long_turn(r, turn_ns);
 }
 
@@ -224,7 +224,7 @@ void reactor_turn(struct reactor *r, bool may_sleep)
     reactor_read_clocks(r);
     stat_bump(&r->turns, 1);
     uint64_t begin_ticks = r->lendable ? clock_ticks() : 0;
-    if (count > 0 && r->pass_cpu_every != 0 && r->turns % r->pass_cpu_every == 0)
+    if (count > 0 && r->iteration_cpu_every != 0 && r->turns % r->iteration_cpu_every == 0)
         measured_work(r);
     else
         work(r);

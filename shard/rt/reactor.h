@@ -48,9 +48,9 @@ struct reactor {
     uint64_t turns, sleeps, wakes_sent; /* others read them with stat_get() */
     uint64_t spin_ns; /* spent spinning for answers, the turn that ended it not counted */
     uint32_t
-        pass_cpu_every; /* measure every n-th pass with work: reading the CPU clock is a system call */
+        iteration_cpu_every; /* measure every n-th pass with work: reading the CPU clock is a system call */
     /* The thread's CPU time in the measured turns. Its maximum covers every turn of a millisecond or more. */
-    struct stat_histogram pass_cpu;
+    struct stat_histogram iteration_cpu;
     /* clock_ticks() at the end of the last turn; and when the CPU clock was read last, with what it showed. */
     uint64_t turn_end_ticks, cpu_read_ticks, cpu_read_ns;
     /* The time spent in passes, timers and tasks, waiting for a CPU included. Other threads read it and cpu_read_ns. */

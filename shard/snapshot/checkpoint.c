@@ -7,8 +7,8 @@
 #define AHEAD_BYTES (4u << 20)
 #define TICK_MS 2u
 
-static void save_unit(struct shard_tap *t, const struct journal_head *head, bool joined,
-                      const struct bytes *args, uint32_t argc)
+static void save_record(struct shard_tap *t, const struct journal_head *head, bool joined,
+                        const struct bytes *args, uint32_t argc)
 {
     (void)joined;
     journal_append(container_of(t, struct snap_checkpoint, walk.out)->log, head, args, argc);
@@ -61,7 +61,8 @@ static bool run(struct task *t, uint32_t budget_us)
 
 void snap_checkpoint_init(struct snap_checkpoint *c)
 {
-    c->walk = (struct snap_effects){.shard = c->shard, .out.unit = save_unit, .with_engines = true};
+    c->walk =
+        (struct snap_effects){.shard = c->shard, .out.record = save_record, .with_engines = true};
     c->task = (struct task){.run = run, .name = "checkpoint"};
     c->tick = (struct timer){.fire = on_tick};
 }

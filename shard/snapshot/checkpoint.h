@@ -1,7 +1,7 @@
 /* shard/snapshot/checkpoint.h: a shard's part in a checkpoint of its node: all its keys as they were at one moment, into a
  * log of their own (journal/checkpoint.h), by a task in slices. On the thread that works on the shard.
  *
- *     snap_checkpoint_begin(c, cp)     while no shard works, right after journal_pass()
+ *     snap_checkpoint_begin(c, cp)     while no shard works, right after journal_end_iteration()
  *       … the task runs …              a key that is about to change is saved before (db/walk.c)
  *     c->over(c, rc)                   its log is on disk, or why it is not; then the next may begin */
 #ifndef MOON_SNAPSHOT_CHECKPOINT_H

@@ -6,17 +6,17 @@
 
 #define HELD_MAX 16u     /* big values read at a time; more are read at once */
 #define WALK_BUCKETS 16u /* of a value */
-#define UNIT_BYTES (64u << 10)
+#define RECORD_BYTES (64u << 10)
 #define PIECES_AT_ONCE 4u /* of a value, before it is held */
 
 /* ---- keys */
 
-static void save_unit(const struct snap_held *h, enum opcode op, const struct bytes *args,
-                      uint32_t argc)
+static void save_record(const struct snap_held *h, enum opcode op, const struct bytes *args,
+                        uint32_t argc)
 {
     const struct journal_head head = {.opcode = op, .slot = h->slot, .db = h->db};
     struct shard_tap *out = &container_of(h->owner, struct snap_effects, walk)->out;
-    out->unit(out, &head, false, args, argc);
+    out->record(out, &head, false, args, argc);
 }
 
 /* As exec_log_piece() has them. */
@@ -36,8 +36,8 @@ static void on_elements(struct value_walk *w, void *const *nodes, uint32_t count
         args[argc++] = e.name;
         if (w->type == VALUE_HASH) args[argc++] = e.value;
         bytes += e.name.len + e.value.len;
-        if (bytes < UNIT_BYTES && i + 1 < count) continue;
-        save_unit(h, ops[w->type], args, argc);
+        if (bytes < RECORD_BYTES && i + 1 < count) continue;
+        save_record(h, ops[w->type], args, argc);
         argc = 1;
         bytes = 0;
     }
@@ -50,7 +50,7 @@ static void on_effects(struct value_walk *w, void *const *nodes, uint32_t count)
     for (uint32_t i = 0; i < count; i++) {
         const struct bytes args[] = {buf_bytes(&h->bytes), bytes_view(&type, 1),
                                      value_walk_element(w, nodes[i]).name};
-        save_unit(h, OP_EFFECT, args, COUNT_OF(args));
+        save_record(h, OP_EFFECT, args, COUNT_OF(args));
     }
 }
 
@@ -61,7 +61,7 @@ static bool save_walked(struct snap_held *h, uint32_t buckets)
     if (h->expire_ms < 0 || h->walk.quiet) return false;
     const struct bytes args[] = {buf_bytes(&h->bytes),
                                  bytes_view(when, num_format_i64(when, h->expire_ms))};
-    save_unit(h, OP_PEXPIREAT, args, 2);
+    save_record(h, OP_PEXPIREAT, args, 2);
     return false;
 }
 
@@ -106,30 +106,30 @@ static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *
     char digits[NUM_I64_TEXT_MAX];
     if (c->slots != NULL && !(c->slots[slot / 64] >> slot % 64 & 1)) return;
     stat_bump(&c->keys, 1);
-    if (record_type(r) != VALUE_STRING || record_expire_ms(r) >= 0 || str_len(r) > UNIT_BYTES) {
+    if (record_type(r) != VALUE_STRING || record_expire_ms(r) >= 0 || str_len(r) > RECORD_BYTES) {
         save_value(c, db, slot, r);
         return;
     }
     /* The commonest key needs none of the state for pieces. */
     const struct journal_head head = {.opcode = OP_SET, .slot = slot, .db = db};
-    c->out.unit(&c->out, &head, false, (struct bytes[]){record_key(r), str_view(r, digits)}, 2);
+    c->out.record(&c->out, &head, false, (struct bytes[]){record_key(r), str_view(r, digits)}, 2);
 }
 
 /* ---- steps */
 
-static void save_engine_unit(void *tap, uint8_t engine, const struct engine_unit *u)
+static void save_engine_record(void *tap, uint8_t engine, const struct engine_record *u)
 {
     struct shard_tap *out = tap;
     const struct journal_head head = {
         .opcode = u->kind, .slot = u->slot, .db = u->db, .engine = engine};
-    out->unit(out, &head, false, u->args, u->argc);
+    out->record(out, &head, false, u->args, u->argc);
 }
 
 void snap_effects_begin(struct snap_effects *c)
 {
     c->walk = (struct snap_walk){.shard = c->shard,
                                  .piece = save_piece,
-                                 .engine_unit = c->with_engines ? save_engine_unit : NULL,
+                                 .engine_record = c->with_engines ? save_engine_record : NULL,
                                  .engine_to = &c->out};
     stat_set(&c->keys, 0);
     stat_set(&c->keys_total, snap_walk_begin(&c->walk, save_key, c));

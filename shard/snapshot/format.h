@@ -20,7 +20,7 @@
 #include "shard/rdb/rdb.h"
 #include "shard/types/value_walk.h"
 
-struct engine_unit;
+struct engine_record;
 
 struct snap_key {
     const struct record *record; /* does not change before all of it is taken */
@@ -42,7 +42,7 @@ struct snap_out {
     void (*elements)(struct buf *out, const struct value_walk *w, void *const *nodes,
                      uint32_t count);
     /* Appends to the struct buf what engines keep beside the keys. NULL: that is left out. */
-    void (*engine_unit)(void *out, uint8_t engine, const struct engine_unit *u);
+    void (*engine_record)(void *out, uint8_t engine, const struct engine_record *u);
 };
 
 #endif

@@ -85,10 +85,10 @@ static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *
     if (p->bytes.len >= PIECE_BYTES) give_gathered(p);
 }
 
-static void save_engine_unit(void *pieces, uint8_t engine, const struct engine_unit *u)
+static void save_engine_record(void *pieces, uint8_t engine, const struct engine_record *u)
 {
     struct snap_pieces *p = pieces;
-    p->out->engine_unit(&p->bytes, engine, u);
+    p->out->engine_record(&p->bytes, engine, u);
     if (p->bytes.len >= PIECE_BYTES) give_gathered(p);
 }
 
@@ -135,10 +135,11 @@ void snap_pieces_begin(struct snap_pieces *p, struct snap_out *out, int64_t now_
     buf_init(&p->bytes, MEM_EXEC);
     atomic_store(&p->held_waiting, 0);
     p->now_ms = now_ms;
-    p->walk = (struct snap_walk){.shard = p->shard,
-                                 .piece = take_piece,
-                                 .engine_unit = out->engine_unit != NULL ? save_engine_unit : NULL,
-                                 .engine_to = p};
+    p->walk =
+        (struct snap_walk){.shard = p->shard,
+                           .piece = take_piece,
+                           .engine_record = out->engine_record != NULL ? save_engine_record : NULL,
+                           .engine_to = p};
     stat_set(&p->keys, 0);
     stat_set(&p->keys_total, snap_walk_begin(&p->walk, save_key, p));
     task_wake(&p->shard->reactor.tasks, &p->task);

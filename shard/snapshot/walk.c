@@ -86,7 +86,8 @@ void snap_hold_elements(struct snap_held *h,
 static bool step(struct snap_walk *w)
 {
     struct snap_held *h = w->held;
-    if (h == NULL && w->engine_unit != NULL && engines_save(w->shard, w->engine_unit, w->engine_to))
+    if (h == NULL && w->engine_record != NULL &&
+        engines_save(w->shard, w->engine_record, w->engine_to))
         return true;
     if (h == NULL) return db_walk_step(w->shard->ks, STEP_BUCKETS) || w->held != NULL;
     if (w->piece(h)) return true;
@@ -106,7 +107,7 @@ bool snap_walk_step(struct snap_walk *w, uint32_t budget_us)
 
 void snap_walk_give_up(struct snap_walk *w)
 {
-    if (w->engine_unit != NULL) engines_freeze(w->shard, false);
+    if (w->engine_record != NULL) engines_freeze(w->shard, false);
     db_walk_give_up(w->shard->ks);
     for (struct snap_held *h = w->held, *next; h != NULL; h = next) {
         next = h->next;
@@ -128,7 +129,7 @@ uint64_t snap_walk_begin(struct snap_walk *w,
         keys += db_count(s->ks, (uint8_t)db);
     assert(w->held == NULL);
     w->held_end = &w->held;
-    if (w->engine_unit != NULL) engines_freeze(s, true);
+    if (w->engine_record != NULL) engines_freeze(s, true);
     db_walk_begin(s->ks, key, ctx);
     return keys;
 }

@@ -38,7 +38,7 @@ struct snap_walk {
     /* Writes the next piece of a held value. Returns whether there is more. */
     bool (*piece)(struct snap_held *h);
     /* Receives what engines keep beside the keys. NULL leaves that out. */
-    void (*engine_unit)(void *to, uint8_t engine, const struct engine_unit *u);
+    void (*engine_record)(void *to, uint8_t engine, const struct engine_record *u);
     void *engine_to;
 
     /* The held values, oldest first. */

@@ -81,7 +81,7 @@ static void run_passes(struct bench *b, uint32_t per_pass)
             for (uint32_t k = 0; k < per_pass; k++)
                 set_once(b, i + k);
             uint64_t t1 = clock_ticks();
-            journal_pass(b->j, (int64_t)i);
+            journal_end_iteration(b->j, (int64_t)i);
             uint64_t t2 = clock_ticks();
             append_ns += clock_ticks_to_ns(t1 - t0);
             pass_ns += clock_ticks_to_ns(t2 - t1);
@@ -99,7 +99,7 @@ static void run_passes(struct bench *b, uint32_t per_pass)
            bytes);
 }
 
-static bool count_unit(void *ctx, const struct journal_unit *u)
+static bool count_record(void *ctx, const struct journal_record *u)
 {
     uint64_t *count = ctx;
     *count += u->argc == 2;
@@ -108,20 +108,21 @@ static bool count_unit(void *ctx, const struct journal_unit *u)
 
 static void run_start(struct bench *b, uint64_t bytes)
 {
-    uint64_t units = 0;
+    uint64_t records = 0;
     uint64_t t0 = clock_thread_cpu_ns();
     open_set(b, JOURNAL_EVERYSEC);
     uint64_t t1 = clock_thread_cpu_ns();
-    enum rc rc = journal_set_replay(
-        b->set, b->io,
-        &(struct journal_replay_opts){.shard = 0, .shards = 1, .apply = count_unit, .ctx = &units},
-        &b->why);
+    enum rc rc =
+        journal_set_replay(b->set, b->io,
+                           &(struct journal_replay_opts){
+                               .shard = 0, .shards = 1, .apply = count_record, .ctx = &records},
+                           &b->why);
     uint64_t t2 = clock_thread_cpu_ns();
     assert(rc == RC_OK);
     printf("start: %.2f GB, from the page cache, CPU time: checked at %.2f GB/s, replayed at %.2f "
            "GB/s (%.1f ns per unit)\n",
            (double)bytes / 1e9, (double)bytes / (double)(t1 - t0),
-           (double)bytes / (double)(t2 - t1), (double)(t2 - t1) / (double)units);
+           (double)bytes / (double)(t2 - t1), (double)(t2 - t1) / (double)records);
     journal_set_close(b->set);
 }
 
@@ -135,7 +136,7 @@ static void run_always(struct bench *b)
     for (uint32_t i = 0; i < 1000; i++) {
         uint64_t t0 = clock_mono_ns(&clock_real);
         set_once(b, i);
-        journal_pass(b->j, (int64_t)i);
+        journal_end_iteration(b->j, (int64_t)i);
         while (journal_durable_lsn(b->j) < journal_lsn(b->j))
             (void)io_turn(b->io, 1000);
         stat_add(h, clock_mono_ns(&clock_real) - t0);

@@ -98,7 +98,7 @@ def test_what_was_dropped_does_not_come_back(faulty, fsync):
             assert c.call("MGET", pair.a, pair.b, pair.a2) == [b"old", b"old", None]
 
 
-@pytest.mark.parametrize("mistake, says, soon", [("own-gate", "an acknowledged write is missing", 60),
+@pytest.mark.parametrize("mistake, says, soon", [("own-wal-only", "an acknowledged write is missing", 60),
                                                  ("keep-halves", "half a transaction", SOON),
                                                  ("same-generation", "acknowledged between two crashes", SOON)])
 def test_a_planted_mistake_is_found(plant, faulty, mistake, says, soon):
@@ -134,7 +134,7 @@ def test_reads_over_several_shards_tell_nothing_of_a_half(faulty, log):
 
 
 def test_a_planted_mistake_is_found_by_reads(plant, faulty):
-    plant("own-gate")
+    plant("own-wal-only")
     with pytest.raises(AssertionError, match="told of a half"):
         tells_nothing_of_a_half(faulty(3, "always", BY_MESSAGE), 1, soon=60)
 

@@ -109,9 +109,9 @@ static void run(struct bytes line, uint8_t proto)
     if (spec_key_positions(spec, argv, argc, at) > 0) rq.key = db_key(0, argv[at[0]]);
     struct reply reply = {.out = &node.out, .proto = proto};
     node.out.len = 0;
-    shard_pass_begin(&node.shard);
+    shard_begin_iteration(&node.shard);
     shard_run(&node.shard, &rq, &reply);
-    shard_pass_end(&node.shard);
+    shard_end_iteration(&node.shard);
     check_reply();
 }
 

@@ -20,7 +20,7 @@ static bool load(struct bytes text)
     struct buf why;
     buf_init(&why, MEM_TEST);
     config__take_text(text, "fuzz");
-    bool ok = config__judge(&why);
+    bool ok = config__validate(&why);
     assert(ok == (why.len == 0));
     buf_free(&why);
     config_log_warnings();

@@ -6,15 +6,15 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    struct group_beat beat;
+    struct group_heartbeat heartbeat;
     struct buf first, second;
-    if (!group_beat_decode(bytes_view(data, size), &beat)) return 0;
-    assert(beat.lease_ms <= GROUP_LEASE_MS_MAX);
+    if (!group_heartbeat_decode(bytes_view(data, size), &heartbeat)) return 0;
+    assert(heartbeat.lease_ms <= GROUP_LEASE_MS_MAX);
     buf_init(&first, MEM_CLUSTER);
     buf_init(&second, MEM_CLUSTER);
-    group_beat_encode(&beat, &first);
-    bool read = group_beat_decode(buf_bytes(&first), &beat);
-    group_beat_encode(&beat, &second);
+    group_heartbeat_encode(&heartbeat, &first);
+    bool read = group_heartbeat_decode(buf_bytes(&first), &heartbeat);
+    group_heartbeat_encode(&heartbeat, &second);
     assert(read && bytes_equal(buf_bytes(&first), buf_bytes(&second)));
     buf_free(&first);
     buf_free(&second);

@@ -5,14 +5,14 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static void scan_groups(struct bytes units)
+static void scan_groups(struct bytes records)
 {
     const struct flow_layout layout = flow_layout_of(0, 2, 6);
     struct flow_group g;
-    while (units.len > 0 && flow_group_scan(units, &layout, &g)) {
-        assert(g.bytes > 0 && g.bytes <= units.len);
+    while (records.len > 0 && flow_group_scan(records, &layout, &g)) {
+        assert(g.bytes > 0 && g.bytes <= records.len);
         assert((g.shards & ~layout.readers) == 0 && (g.flows == 1 || g.flows == 3));
-        units = bytes_view(units.data + g.bytes, units.len - g.bytes);
+        records = bytes_view(records.data + g.bytes, records.len - g.bytes);
     }
 }
 
@@ -26,7 +26,7 @@ static void read_messages(struct bytes in)
     struct flow_plan plan;
     const char *why;
     while (flow_message_take(&in, &m, &why) == RC_OK) {
-        if (m.type == FLOW_UNITS || m.type == FLOW_SNAPSHOT) scan_groups(m.body);
+        if (m.type == FLOW_RECORDS || m.type == FLOW_SNAPSHOT) scan_groups(m.body);
         if (m.type == FLOW_OFFER) flow_plan_have(&fork, &m.offer, &have);
         if (m.type != FLOW_HAVE) continue;
         flow_plan_make(&now, &fork, oldest, &m.have, &plan);

@@ -101,7 +101,7 @@ static void wrap_frames(struct buf *log, const uint8_t *p, size_t n)
     }
 }
 
-static bool touch(void *ctx, const struct journal_unit *u)
+static bool touch(void *ctx, const struct journal_record *u)
 {
     volatile uint8_t *sum = ctx;
     for (uint32_t i = 0; i < u->argc; i++)

@@ -62,9 +62,9 @@ static bool run(const char *word, const struct bytes *args, uint32_t argc)
     struct request rq = {.spec = &row, .argv = argv, .argc = 2 + argc, .wire_bytes = 1 << 16};
     struct reply reply = {.out = &node.out, .proto = 3};
     node.out.len = 0;
-    shard_pass_begin(&node.shard);
+    shard_begin_iteration(&node.shard);
     shard_run(&node.shard, &rq, &reply);
-    shard_pass_end(&node.shard);
+    shard_end_iteration(&node.shard);
     assert(resp_value_skip(node.out.data, node.out.len) == (int64_t)node.out.len);
     return node.out.data[0] != '-';
 }

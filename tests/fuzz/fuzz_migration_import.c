@@ -42,24 +42,24 @@ static void start(void)
     memset(states + SLOT_COUNT / 8, SLOT_STAGED, SLOT_COUNT - SLOT_COUNT / 8);
 }
 
-static bool import(struct bytes units)
+static bool import(struct bytes records)
 {
     struct buf why = {.tag = MEM_TEST};
-    shard_pass_begin(&target);
-    enum rc rc = migration__apply_units(&target, states, units, &why);
-    shard_pass_end(&target);
+    shard_begin_iteration(&target);
+    enum rc rc = migration__apply_records(&target, states, records, &why);
+    shard_end_iteration(&target);
     buf_free(&why);
     return rc == RC_OK;
 }
 
-static bool import_unit(uint32_t opcode, const struct bytes *args, uint32_t argc)
+static bool import_record(uint32_t opcode, const struct bytes *args, uint32_t argc)
 {
     const struct journal_head head = {.opcode = opcode, .slot = slot_of_key(args[0])};
-    struct byte_window unit = {0};
+    struct byte_window record = {0};
     bool more;
-    flow_backlog_add(&unit, &head, false, args, argc);
-    bool applied = import(byte_window_view(&unit, 0, SIZE_MAX, &more));
-    byte_window_reset(&unit, 0);
+    flow_backlog_add(&record, &head, false, args, argc);
+    bool applied = import(byte_window_view(&record, 0, SIZE_MAX, &more));
+    byte_window_reset(&record, 0);
     return applied;
 }
 
@@ -71,7 +71,7 @@ static void import_line(struct bytes line)
     if (!num_parse_u64(fields_cut(&line, ' '), &opcode) || opcode > UINT8_MAX) return;
     while (line.len > 0 && argc < WORDS_MAX)
         args[argc++] = fields_cut(&line, ' ');
-    if (argc > 0) (void)import_unit((uint32_t)opcode, args, argc);
+    if (argc > 0) (void)import_record((uint32_t)opcode, args, argc);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -84,7 +84,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     for (struct record *r; (r = db_random(target.ks, 0, &target.rng)) != NULL;) {
         struct bytes key = record_key(r);
         assert(value_check(r));
-        bool staged = import_unit(OP_DEL, &key, 1); /* refused in other slots */
+        bool staged = import_record(OP_DEL, &key, 1); /* refused in other slots */
         assert(staged);
     }
     return 0;

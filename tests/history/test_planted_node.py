@@ -28,7 +28,7 @@ MISTAKES = {
     "leave-early": ({"tuple", "rename"}, (2, 4)),
     "collect-unchecked": ({"tuple", "versions"}, (2, 4)),
     "collect-blind": ({"tuple", "versions"}, (2, 4)),
-    "intent-unstamped": ({"tuple", "versions"}, (2, 4)),
+    "lock-unstamped": ({"tuple", "versions"}, (2, 4)),
     "lose-part": ({"owned"}, (2, 4)),
     "watch-unchecked": ({"bank", "counter"}, (1, 4)),
 }

@@ -310,9 +310,9 @@ static void run_on_shard(struct fixture *f, const struct cmd_spec *spec, const s
     if (spec_key_positions(spec, argv, argc, positions) > 0)
         rq.key = db_key(f->db, argv[positions[0]]);
     mem_free(MEM_TEST, positions, argc * sizeof *positions);
-    shard_pass_begin(&f->shard);
+    shard_begin_iteration(&f->shard);
     shard_run(&f->shard, &rq, reply);
-    if (!f->shard.tx.open) shard_pass_end(&f->shard);
+    if (!f->shard.tx.open) shard_end_iteration(&f->shard);
 }
 
 struct bytes fixture_run_bytes(struct fixture *f, const struct bytes *argv, uint32_t argc)
@@ -360,7 +360,7 @@ void fixture_upkeep(struct fixture *f)
     task_wake(&f->shard.reactor.tasks, &f->shard.expire_task);
     while (task_run(&f->shard.reactor.tasks, UINT32_MAX))
         continue;
-    shard_pass_end(&f->shard);
+    shard_end_iteration(&f->shard);
 }
 
 /* ---- what was logged and told */
@@ -370,12 +370,12 @@ struct reading {
     uint64_t index;
 };
 
-static bool read_unit(void *ctx, const struct journal_unit *u)
+static bool read_record(void *ctx, const struct journal_record *u)
 {
     struct reading *r = ctx;
     struct buf *text = &r->f->text;
-    if (r->index++ < r->f->units_read) return true;
-    r->f->units_read++;
+    if (r->index++ < r->f->records_read) return true;
+    r->f->records_read++;
     if (u->db != 0) buf_addf(text, "%u:", u->db);
     buf_addf(text, "%s", opcode_name(u->opcode));
     for (uint32_t i = 0; i < u->argc; i++) {
@@ -390,11 +390,12 @@ const char *fixture_log(struct fixture *f)
 {
     struct reading r = {.f = f};
     f->text.len = 0;
-    assert_int_equal(journal_set_replay(f->set, f->shard.io,
-                                        &(struct journal_replay_opts){
-                                            .shard = 0, .shards = 1, .apply = read_unit, .ctx = &r},
-                                        &f->text),
-                     RC_OK);
+    assert_int_equal(
+        journal_set_replay(
+            f->set, f->shard.io,
+            &(struct journal_replay_opts){.shard = 0, .shards = 1, .apply = read_record, .ctx = &r},
+            &f->text),
+        RC_OK);
     buf_add_byte(&f->text, 0);
     return (const char *)f->text.data;
 }
@@ -495,6 +496,6 @@ void fixture_check(struct fixture *f)
     for (uint32_t shards = 1; shards <= 3; shards++) {
         if (fixture_replay_digest(f, shards) == digest) continue;
         fail_msg("what was logged, replayed into %u shards, is not what the shard holds:\n%s",
-                 shards, (f->units_read = 0, fixture_log(f)));
+                 shards, (f->records_read = 0, fixture_log(f)));
     }
 }

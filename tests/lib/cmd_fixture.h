@@ -38,7 +38,7 @@ struct fixture {
     uint32_t spec_count, top_count;
     const struct cmd_spec **by_opcode;
     struct buf out, events, text;
-    uint64_t units_read;
+    uint64_t records_read;
 };
 
 /* A shard of its own with the commands of these tables. */

@@ -7,7 +7,7 @@
 #include "shard/base/stat.h"
 #include "shard/exec/exec.h"
 
-enum { UNIT_ADD = 1, UNIT_CLEAR = 2 };
+enum { RECORD_ADD = 1, RECORD_CLEAR = 2 };
 
 #define CHAINS 4096u
 #define DIGEST_ITEMS_MAX                                                                           \
@@ -180,7 +180,7 @@ static void flushed(struct engine_state *e, uint8_t db, int32_t with, const uint
 
 /* ---- counters: live and in replay by the same way */
 
-static int64_t add(struct engine_state *e, const struct engine_unit *u)
+static int64_t add(struct engine_state *e, const struct engine_record *u)
 {
     int64_t n = 0;
     struct db_key key = {.name = u->args[0], .slot = u->slot, .db = u->db};
@@ -190,13 +190,13 @@ static int64_t add(struct engine_state *e, const struct engine_unit *u)
     return i->count;
 }
 
-static enum rc apply(struct engine_state *e, const struct engine_unit *u)
+static enum rc apply(struct engine_state *e, const struct engine_record *u)
 {
-    if (u->kind == UNIT_ADD && u->argc == 2) {
+    if (u->kind == RECORD_ADD && u->argc == 2) {
         (void)add(e, u);
         return RC_OK;
     }
-    if (u->kind != UNIT_CLEAR) return RC_UNSUPPORTED;
+    if (u->kind != RECORD_CLEAR) return RC_UNSUPPORTED;
     for (struct item *i = e->counters; i != NULL; i = i->next)
         if (engine_owns_slot(e->host, u, i->slot)) i->count = 0;
     return RC_OK;
@@ -225,8 +225,8 @@ static void run_add(struct exec *x)
     exec_open(x, x->argv[1], &c); /* only so that the command is on the shard of the key */
     exec_put_back(x, &c);
     struct engine_state *e = engine_state_of(x, &probe_engine);
-    struct engine_unit u = {
-        .kind = UNIT_ADD, .slot = c.key.slot, .db = c.key.db, .args = x->argv + 1, .argc = 2};
+    struct engine_record u = {
+        .kind = RECORD_ADD, .slot = c.key.slot, .db = c.key.db, .args = x->argv + 1, .argc = 2};
     int64_t now = add(e, &u);
     engine_log(e->host, &u);
     engine_wake(e->host);
@@ -236,7 +236,7 @@ static void run_add(struct exec *x)
 static void run_clear(struct exec *x)
 {
     struct engine_state *e = engine_state_of(x, &probe_engine);
-    struct engine_unit u = {.kind = UNIT_CLEAR, .slot = ENGINE_SLOT_ALL};
+    struct engine_record u = {.kind = RECORD_CLEAR, .slot = ENGINE_SLOT_ALL};
     (void)apply(e, &u);
     engine_log(e->host, &u);
     engine_wake(e->host);

@@ -77,7 +77,8 @@ static bool group_serves(uint32_t host)
 static bool group_is_whole(uint32_t host)
 {
     const struct topo_group *g = loop__own_group(nodes.at[host].loop);
-    return ctl_life(nodes.at[host].loop->ctl) != 0 && topo_group_isr(g) == 2 && group_serves(host);
+    return ctl_listed_incarnation(nodes.at[host].loop->ctl) != 0 && topo_group_isr(g) == 2 &&
+           group_serves(host);
 }
 
 static bool knows_who_is_lost(uint32_t host)

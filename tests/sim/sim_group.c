@@ -14,9 +14,9 @@
 #include "tests/sim/group/world.h"
 
 #define SEEDS draws_usual_or_full(100, 20000)
-#define GUARD_SEEDS 5000u            /* tried at most, until one fails without the guard */
-#define GUARD_GATE GROUP_GUARD_COUNT /* of node/replication/group */
-#define GUARDS (GUARD_GATE + 1)
+#define GUARD_SEEDS 5000u                   /* tried at most, until one fails without the guard */
+#define GUARD_COMMIT_WAIT GROUP_GUARD_COUNT /* of node/replication/group */
+#define GUARDS (GUARD_COMMIT_WAIT + 1)
 
 #define GUARD_RULE(name, rule) rule,
 static const char *const rules[] = {
@@ -41,7 +41,7 @@ static const struct world_focus focus_of[GUARDS] = {
     [GROUP_GUARD_JOINER_STAYS]       = {F(ISOLATE), TOPO_SYNC, 2, 1},
     [GROUP_GUARD_TOO_FEW]            = {F(CUT), TOPO_SYNC, 3, 2},
     [GROUP_GUARD_HANDOVER_HOLDS]     = {F(HANDOVER), TOPO_ASYNC, 2, 1},
-    [GUARD_GATE]                     = {F(ISOLATE), TOPO_SYNC, 2, 1},
+    [GUARD_COMMIT_WAIT]                     = {F(ISOLATE), TOPO_SYNC, 2, 1},
 };
 // clang-format on
 /* Where the search begins. It only saves time: after a change, put here what is printed. */
@@ -64,7 +64,7 @@ static void switch_off(uint32_t guard) /* GUARDS: none */
 {
     group_guards_off = guard < GROUP_GUARD_COUNT ? 1u << guard : 0;
     plant_nothing();
-    if (guard == GUARD_GATE) plant(PLANT_ACK_EARLY);
+    if (guard == GUARD_COMMIT_WAIT) plant(PLANT_ACK_EARLY);
 }
 
 /* Some seed violates safety without the guard, and passes with it. */

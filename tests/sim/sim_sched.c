@@ -436,7 +436,7 @@ static struct op *to_settle(const struct client *c)
     return NULL;
 }
 
-static bool gated_replies(const struct op *o, uint32_t home)
+static bool waiting_replies(const struct op *o, uint32_t home)
 {
     if (o->refused || (o->part[home].count > 0 && must_refuse(home, o))) return false;
     for (uint32_t s = 0; s < sim.shards; s++) {
@@ -462,7 +462,7 @@ static void forget_reads(const struct op *o)
 static void settle(struct client *c, struct op *o)
 {
     o->reads = false;
-    if (!c->gone && gated_replies(o, c->home)) {
+    if (!c->gone && waiting_replies(o, c->home)) {
         read_part(c->home, o);
         o->ran = true;
         gathered++;
@@ -858,7 +858,7 @@ static uint32_t campaign(uint64_t from, uint32_t count)
 static const enum plant plants[] = {
     PLANT_RUN_BEFORE_GRANT,  PLANT_SKIP_LOCK,     PLANT_LONE_WITHOUT_TICKET, PLANT_LEAVE_EARLY,
     PLANT_SERVE_BEHIND,      PLANT_NEVER_RECALL,  PLANT_RECALL_BEGUN,        PLANT_OVERTAKE_OWN,
-    PLANT_COLLECT_UNCHECKED, PLANT_COLLECT_BLIND, PLANT_INTENT_UNSTAMPED};
+    PLANT_COLLECT_UNCHECKED, PLANT_COLLECT_BLIND, PLANT_LOCK_UNSTAMPED};
 
 static uint32_t plants_not_found(uint32_t *found_out)
 {

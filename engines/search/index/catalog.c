@@ -1,12 +1,12 @@
 /* engines/search/index/catalog.c: definitions and their other names, on each shard the same.
  *
- * Each change has a number, one more than the last, and is a unit in the log of every shard, all of one transaction: a crash
+ * Each change has a number, one more than the last, and is a record in the WAL of every shard, all of one transaction: a crash
  * leaves all of them or none (docs/internals/formats/journal.md, the cut). A start with another number of shards reads several logs, each of
  * which tells all; what has a number that was seen is then passed over. A checkpoint tells what there is under one number. */
 #include "engines/search/index/past.h"
+#include "engines/search/records.h"
 #include "engines/search/search.h"
 #include "engines/search/settings.h"
-#include "engines/search/units.h"
 
 /* ---- finding */
 
@@ -165,18 +165,18 @@ void catalog_free(struct engine_state *e)
     }
 }
 
-/* ---- units */
+/* ---- WAL records */
 
 /* Was it told by another log before? */
-static bool is_known(const struct engine_state *e, const struct engine_unit *u, uint64_t version)
+static bool is_known(const struct engine_state *e, const struct engine_record *u, uint64_t version)
 {
     return version < e->version || (version == e->version && u->log != e->version_log);
 }
 
-static enum rc change(struct engine_state *e, const struct engine_unit *u, uint64_t version)
+static enum rc change(struct engine_state *e, const struct engine_record *u, uint64_t version)
 {
     const struct bytes *v = u->args;
-    if (u->kind == UNIT_DEFINE) {
+    if (u->kind == RECORD_DEFINE) {
         struct buf why;
         buf_init(&why, MEM_ENGINE);
         struct definition *def = definition_new(u->db, version, v + 1, u->argc - 1, &why);
@@ -184,20 +184,20 @@ static enum rc change(struct engine_state *e, const struct engine_unit *u, uint6
         if (def == NULL) return RC_UNSUPPORTED;
         define(e, def);
         if (def->skips_scan) engine_listen(e->host, true); /* no scan will find what follows */
-    } else if (u->kind == UNIT_DROP) {
+    } else if (u->kind == RECORD_DROP) {
         drop_index(e, u->db, v[1]);
-    } else if (u->kind == UNIT_DROP_SCOPE) {
+    } else if (u->kind == RECORD_DROP_SCOPE) {
         drop_scope(e, v[1]);
-    } else if (u->kind == UNIT_ALIAS && u->argc == 3) {
+    } else if (u->kind == RECORD_ALIAS && u->argc == 3) {
         set_alias(e, u->db, v[1], v[2]);
-    } else if (u->kind == UNIT_UNALIAS) {
+    } else if (u->kind == RECORD_UNALIAS) {
         struct alias **link = find_alias(e, u->db, v[1]);
         if (*link != NULL) drop_alias(link);
-    } else if (u->kind == UNIT_WORDS) {
+    } else if (u->kind == RECORD_WORDS) {
         dicts_add(e, u->db, v + 1, u->argc - 1);
-    } else if (u->kind == UNIT_UNWORDS) {
+    } else if (u->kind == RECORD_UNWORDS) {
         dicts_remove(e, u->db, v + 1, u->argc - 1);
-    } else if (u->kind == UNIT_SYNONYMS && u->argc >= 3) {
+    } else if (u->kind == RECORD_SYNONYMS && u->argc >= 3) {
         struct index *ix = catalog_find(e, u->db, v[1]);
         if (ix != NULL) index_add_synonyms(ix, v + 2, u->argc - 2);
     } else {
@@ -220,15 +220,15 @@ static void clear(struct engine_state *e)
 void catalog_clear(struct engine_state *e)
 {
     if (e->version == 0) return;
-    engine_log(e->host, &(struct engine_unit){.kind = UNIT_CLEAR, .slot = ENGINE_SLOT_ALL});
+    engine_log(e->host, &(struct engine_record){.kind = RECORD_CLEAR, .slot = ENGINE_SLOT_ALL});
     clear(e);
 }
 
-enum rc catalog_apply(struct engine_state *e, const struct engine_unit *u)
+enum rc catalog_apply(struct engine_state *e, const struct engine_record *u)
 {
     uint64_t version;
-    if (u->kind == UNIT_CLEAR || u->kind == UNIT_GRAPH) {
-        u->kind == UNIT_CLEAR ? clear(e) : graphs_apply(e, u);
+    if (u->kind == RECORD_CLEAR || u->kind == RECORD_GRAPH) {
+        u->kind == RECORD_CLEAR ? clear(e) : graphs_apply(e, u);
         return RC_OK;
     }
     if (u->argc < 2 || !num_parse_u64(u->args[0], &version)) return RC_CORRUPT;
@@ -236,20 +236,20 @@ enum rc catalog_apply(struct engine_state *e, const struct engine_unit *u)
 }
 
 /* argv: what follows the number. */
-static void log_unit(engine_put *put, void *to, uint64_t version, uint32_t kind, uint8_t db,
-                     const struct bytes *argv, uint32_t argc)
+static void log_record(engine_put *put, void *to, uint64_t version, uint32_t kind, uint8_t db,
+                       const struct bytes *argv, uint32_t argc)
 {
     char number[NUM_I64_TEXT_MAX];
     struct bytes *args = mem_alloc(MEM_ENGINE, (argc + 1) * sizeof *args);
     args[0] = bytes_view(number, num_format_u64(number, version));
     memcpy(args + 1, argv, argc * sizeof *args);
-    const struct engine_unit u = {
+    const struct engine_record u = {
         .kind = kind, .slot = ENGINE_SLOT_ALL, .db = db, .args = args, .argc = argc + 1};
     put(to, &u);
     mem_free(MEM_ENGINE, args, (argc + 1) * sizeof *args);
 }
 
-enum { RESTATED_WORDS = 64 }; /* in one unit */
+enum { RESTATED_WORDS = 64 }; /* in one WAL record */
 
 static void restate_dict(const struct dictionary *d, engine_put *put, void *to, uint64_t version)
 {
@@ -259,10 +259,10 @@ static void restate_dict(const struct dictionary *d, engine_put *put, void *to, 
     lexicon_seek(&d->words, BYTES_LIT(""), &at);
     while (lexicon_next(&at, &argv[argc]) != NULL) {
         if (++argc < COUNT_OF(argv)) continue;
-        log_unit(put, to, version, UNIT_WORDS, d->db, argv, argc);
+        log_record(put, to, version, RECORD_WORDS, d->db, argv, argc);
         argc = 1;
     }
-    if (argc > 1) log_unit(put, to, version, UNIT_WORDS, d->db, argv, argc);
+    if (argc > 1) log_record(put, to, version, RECORD_WORDS, d->db, argv, argc);
 }
 
 static void restate_synonyms(const struct index *ix, engine_put *put, void *to, uint64_t version)
@@ -271,19 +271,19 @@ static void restate_synonyms(const struct index *ix, engine_put *put, void *to, 
     struct bytes argv[3] = {ix->def->name};
     synonyms_each(&ix->synonyms.by_group, BYTES_LIT(""), &at);
     while (synonyms_next(&at, &argv[1], &argv[2]))
-        log_unit(put, to, version, UNIT_SYNONYMS, ix->def->db, argv, 3);
+        log_record(put, to, version, RECORD_SYNONYMS, ix->def->db, argv, 3);
 }
 
 void catalog_restate(const struct engine_state *e, engine_put *put, void *to)
 {
     /* The number is kept even if nothing else is left: a primary and its replicas must count alike. */
     if (e->version > 0 && e->indexes == NULL)
-        log_unit(put, to, e->version, UNIT_DROP, 0, &BYTES_LIT(""), 1);
+        log_record(put, to, e->version, RECORD_DROP, 0, &BYTES_LIT(""), 1);
     for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
-        log_unit(put, to, e->version, UNIT_DEFINE, ix->def->db, ix->def->argv, ix->def->argc);
+        log_record(put, to, e->version, RECORD_DEFINE, ix->def->db, ix->def->argv, ix->def->argc);
     for (const struct alias *a = e->aliases; a != NULL; a = a->next) {
         const struct bytes names[] = {a->name, a->index};
-        log_unit(put, to, e->version, UNIT_ALIAS, a->db, names, 2);
+        log_record(put, to, e->version, RECORD_ALIAS, a->db, names, 2);
     }
     for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
         restate_synonyms(ix, put, to, e->version);
@@ -293,7 +293,7 @@ void catalog_restate(const struct engine_state *e, engine_put *put, void *to)
 
 /* ---- commands: the same on every shard */
 
-static void put_live(void *to, const struct engine_unit *u)
+static void put_live(void *to, const struct engine_record *u)
 {
     struct engine_state *e = to;
     engine_log(e->host, u);
@@ -302,19 +302,19 @@ static void put_live(void *to, const struct engine_unit *u)
 static void log_change(struct engine_state *e, uint32_t kind, uint8_t db, const struct bytes *argv,
                        uint32_t argc)
 {
-    log_unit(put_live, e, ++e->version, kind, db, argv, argc);
+    log_record(put_live, e, ++e->version, kind, db, argv, argc);
 }
 
 void catalog_log_dict(struct engine_state *e, bool adds, uint8_t db, const struct bytes *argv,
                       uint32_t argc)
 {
-    log_change(e, adds ? UNIT_WORDS : UNIT_UNWORDS, db, argv, argc);
+    log_change(e, adds ? RECORD_WORDS : RECORD_UNWORDS, db, argv, argc);
 }
 
 void catalog_log_synonyms(struct engine_state *e, uint8_t db, const struct bytes *argv,
                           uint32_t argc)
 {
-    log_change(e, UNIT_SYNONYMS, db, argv, argc);
+    log_change(e, RECORD_SYNONYMS, db, argv, argc);
 }
 
 static void listen(struct engine_state *e)
@@ -336,7 +336,7 @@ static void run_define(struct exec *x, const struct bytes *argv, uint32_t argc)
         definition_free(def);
     } else {
         exec_log_group_begin(x);
-        log_change(e, UNIT_DEFINE, def->db, def->argv, def->argc);
+        log_change(e, RECORD_DEFINE, def->db, def->argv, def->argc);
         past_retain(x, def, true);
         exec_log_group_end(x);
         define(e, def);
@@ -433,7 +433,7 @@ void search__run_drop(struct exec *x)
     if (deletes) (void)search_build(e, ix, UINT64_MAX);
     exec_log_group_begin(x);
     if (!deletes || delete_keys(x, ix)) {
-        log_change(e, UNIT_DROP, ix->def->db, &ix->def->name, 1);
+        log_change(e, RECORD_DROP, ix->def->db, &ix->def->name, 1);
         past_retain(x, ix->def, false);
         drop_index(e, ix->def->db, ix->def->name);
         listen(e);
@@ -445,7 +445,7 @@ void search__run_drop(struct exec *x)
 void search_drop_scope(struct exec *x, struct bytes scope)
 {
     struct engine_state *e = engine_state_of(x, &search_engine);
-    log_change(e, UNIT_DROP_SCOPE, 0, &scope, 1);
+    log_change(e, RECORD_DROP_SCOPE, 0, &scope, 1);
     drop_scope(e, scope);
     listen(e);
 }
@@ -470,7 +470,7 @@ bool search_flush_scope(struct exec *x, struct bytes scope, int32_t db)
     for (struct index *ix = e->indexes, *next; ix != NULL; ix = next) {
         next = ix->next;
         if (!goes_with_flush(ix, scope, db)) continue;
-        log_change(e, UNIT_DROP, ix->def->db, &ix->def->name, 1);
+        log_change(e, RECORD_DROP, ix->def->db, &ix->def->name, 1);
         drop_index(e, ix->def->db, ix->def->name);
     }
     listen(e);
@@ -502,7 +502,7 @@ static void run_alias(struct exec *x, bool may_exist)
                (!may_exist && *find_alias(e, x->key.db, x->argv[1]) != NULL)) {
         reply_error(x->reply, "Alias already exists");
     } else {
-        log_change(e, UNIT_ALIAS, x->key.db, x->argv + 1, 2);
+        log_change(e, RECORD_ALIAS, x->key.db, x->argv + 1, 2);
         set_alias(e, x->key.db, x->argv[1], x->argv[2]);
         reply_ok(x->reply);
     }
@@ -526,7 +526,7 @@ void search__run_alias_del(struct exec *x)
         reply_error(x->reply, "Alias does not exist");
         return;
     }
-    log_change(e, UNIT_UNALIAS, x->key.db, x->argv + 1, 1);
+    log_change(e, RECORD_UNALIAS, x->key.db, x->argv + 1, 1);
     drop_alias(link);
     reply_ok(x->reply);
 }
@@ -556,7 +556,7 @@ void search_replay_create(struct exec *x)
     struct engine_state *e = engine_state_of(x, &search_engine);
     const struct index *old = catalog_find(e, x->key.db, x->argv[1]);
     if (old != NULL) {
-        log_change(e, UNIT_DROP, x->key.db, &x->argv[1], 1);
+        log_change(e, RECORD_DROP, x->key.db, &x->argv[1], 1);
         drop_index(e, x->key.db, x->argv[1]);
     }
     run_define(x, x->argv + 1, x->argc - 1);

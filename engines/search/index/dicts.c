@@ -1,7 +1,7 @@
 /* Dictionaries of FT.DICTADD: words that a spell check knows or suggests. Every shard has all of them, as the catalog. */
+#include "engines/search/records.h"
 #include "engines/search/search.h"
 #include "engines/search/text/words.h"
-#include "engines/search/units.h"
 
 static struct dictionary **find(struct engine_state *e, uint8_t db, struct bytes name)
 {

@@ -6,8 +6,8 @@
  * only ever a hint: without them, the graph is built from the keys. */
 #include <pthread.h>
 
+#include "engines/search/records.h"
 #include "engines/search/search.h"
-#include "engines/search/units.h"
 #include "engines/search/vector/saved.h"
 #include "engines/search/vector/team.h"
 #include "shard/base/num.h"
@@ -89,8 +89,8 @@ bool graphs_save(struct engine_state *e, engine_put *put, void *to)
     /* By its number 0, a version that does not know this record takes it for a change that it has seen, and passes it over. */
     const struct bytes args[ARGS] = {BYTES_LIT("0"), def->name, f->name,
                                      bytes_view(&piece, sizeof piece), buf_bytes(&records)};
-    put(to, &(struct engine_unit){
-                .kind = UNIT_GRAPH, .slot = g->slot, .db = def->db, .args = args, .argc = ARGS});
+    put(to, &(struct engine_record){
+                .kind = RECORD_GRAPH, .slot = g->slot, .db = def->db, .args = args, .argc = ARGS});
     buf_free(&records);
     if (!more) s->frozen_count = 0;
     return true;
@@ -243,8 +243,8 @@ void graphs_work(struct engine_state *e)
 
 /* ---- records that come in */
 
-static struct waiting_graph *waiting_for(const struct engine_state *e, const struct engine_unit *u,
-                                         const struct piece *piece)
+static struct waiting_graph *waiting_for(const struct engine_state *e,
+                                         const struct engine_record *u, const struct piece *piece)
 {
     struct waiting_graph *w = waiting;
     while (w != NULL && !(is_of_node(e, w) && w->db == u->db &&
@@ -263,7 +263,7 @@ static struct waiting_graph *waiting_for(const struct engine_state *e, const str
 }
 
 /* Of several graphs of one field, as version 1 has them, the first one is taken. */
-void graphs_apply(struct engine_state *e, const struct engine_unit *u)
+void graphs_apply(struct engine_state *e, const struct engine_record *u)
 {
     struct piece piece;
     if (u->argc != ARGS || u->args[ARG_PIECE].len != sizeof piece) return;

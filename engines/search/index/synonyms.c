@@ -1,9 +1,9 @@
 /* FT.SYNUPDATE and FT.SYNDUMP. Synonyms widen the words of queries, so documents are not read again when they change. */
 #include "engines/search/text/synonyms.h"
 
+#include "engines/search/records.h"
 #include "engines/search/search.h"
 #include "engines/search/text/words.h"
-#include "engines/search/units.h"
 
 /* Folded, as words are. */
 void index_add_synonyms(struct index *ix, const struct bytes *argv, uint32_t argc)

@@ -32,7 +32,7 @@ static void show_found(struct call *c, void *arg, const struct asking *found)
     asking_show_page(c, reply);
 }
 
-static void judge_nearest(struct call *c, void *arg, const struct asking *found)
+static void check_nearest(struct call *c, void *arg, const struct asking *found)
 {
     const struct cache_search *s = arg;
     if (found == NULL) {
@@ -79,7 +79,7 @@ void search__run_cache(struct call *c)
     *s = options;
     s->reply = reply;
     s->query = copy_bytes(c->argv[3], &reply->arena);
-    struct asking *a = similar_search(c, reply, s->query, (struct args){0}, judge_nearest, s);
+    struct asking *a = similar_search(c, reply, s->query, (struct args){0}, check_nearest, s);
     if (a == NULL) return;
     a->query.knn.k = 1;
     a->query.key_prefix = copy_bytes(c->argv[2], &a->arena);

@@ -80,7 +80,7 @@ static void mend(struct vectors *v, uint32_t id, uint32_t level)
 
 /* ---- removed nodes */
 
-static void mend_node(struct vectors *v, uint32_t id)
+static void repair_node(struct vectors *v, uint32_t id)
 {
     struct node *n = store_node(&v->store, id);
     uint8_t state = n->state;
@@ -213,7 +213,7 @@ static void enter(struct vectors *v, enum repair_stage stage)
     bool awaits = stage == REPAIR_AWAIT_INSERTS || stage == REPAIR_AWAIT_WALKS;
     if (awaits) g->epoch++;
     g->awaits = awaits ? v->store.seat + 1 : 0;
-    if (stage == REPAIR_MEND) forget_heir(g);
+    if (stage == REPAIR_FIX) forget_heir(g);
     if (stage == REPAIR_REACH) begin_reach(v);
     if (stage == REPAIR_IDLE) repair_free(&v->graph->repair);
 }
@@ -234,8 +234,8 @@ static bool run_stage(struct vectors *v)
     case REPAIR_AWAIT_INSERTS:
     case REPAIR_AWAIT_WALKS:
         return must_wait(v->graph);
-    case REPAIR_MEND:
-        if (pass(v, mend_node)) return true;
+    case REPAIR_FIX:
+        if (pass(v, repair_node)) return true;
         move_entry(v);
         return false;
     case REPAIR_PART:

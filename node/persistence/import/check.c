@@ -96,7 +96,7 @@ static void tell_cut(const struct import_file *f, uint64_t end, uint64_t size, b
 
 /* Decides whether a file's truncated end is acceptable. Only the last file may be truncated; an
  * incomplete command, or a MULTI without its EXEC, is then left out. */
-static enum rc judge_end(const struct import_check *c, const struct import_file *f, enum rc rc,
+static enum rc check_end(const struct import_check *c, const struct import_file *f, enum rc rc,
                          uint64_t end, bool in_multi, struct buf *why)
 {
     if (end == f->in.size) return RC_OK;
@@ -137,7 +137,7 @@ enum rc import__check_commands(struct import_check *c, const char *path, uint64_
         if (rc != RC_OK) break;
     }
     if (rc == RC_NOTFOUND || rc == RC_AGAIN)
-        rc = judge_end(c, &f, rc, *end_out, in_multi, why);
+        rc = check_end(c, &f, rc, *end_out, in_multi, why);
     else if (rc != RC_CLOSED)
         rc = import__explain(&f, why);
     if (rc == RC_UNSUPPORTED && rq.argc > 1) {

@@ -4,7 +4,7 @@
 #include <pthread.h>
 #include <stdio.h>
 
-#include "engines/search/units.h"
+#include "engines/search/records.h"
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
 #include "node/persistence/import/import.h"

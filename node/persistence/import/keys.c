@@ -3,7 +3,7 @@
  * lengths. */
 #include "engines/temporal/temporal.h"
 #include "node/commands.h"
-#include "node/persistence/dump_unit.h"
+#include "node/persistence/dump_record.h"
 #include "node/persistence/import/import_priv.h"
 #include "node/persistence/load.h"
 #include "shard/exec/replay.h"
@@ -100,17 +100,17 @@ static enum rc take_library(struct build *b)
     return b->file.in.rc;
 }
 
-/* Applies an engine record (../dump_unit.h) to this shard and its WAL, if it concerns this
+/* Applies an engine record (../dump_record.h) to this shard and its WAL, if it concerns this
  * shard. */
-static enum rc take_unit(struct build *b)
+static enum rc take_record(struct build *b)
 {
     struct shard *s = &b->worker->shard;
-    struct journal_unit u;
+    struct journal_record u;
     struct bytes *args;
     struct buf why;
-    if (!bytes_is(b->rdb.key, DUMP_UNIT)) return RC_OK;
-    if (!dump_unit_read(b->rdb.value, &u, &args)) {
-        (void)rdb_fail(&b->file.in, RC_CORRUPT, "a damaged field " DUMP_UNIT);
+    if (!bytes_is(b->rdb.key, DUMP_RECORD)) return RC_OK;
+    if (!dump_record_read(b->rdb.value, &u, &args)) {
+        (void)rdb_fail(&b->file.in, RC_CORRUPT, "a damaged field " DUMP_RECORD);
         return RC_CORRUPT;
     }
     u.log = (uint16_t)s->index;
@@ -129,7 +129,7 @@ static enum rc take_unit(struct build *b)
 static enum rc take(struct build *b, enum rdb_what what)
 {
     if (what == RDB_BAD) return b->file.in.rc;
-    if (what == RDB_ABOUT) return take_unit(b);
+    if (what == RDB_ABOUT) return take_record(b);
     if (what == RDB_COMMANDS && b->worker->index == 0) {
         import__plan.definitions.tag = MEM_NODE;
         buf_add_bytes(&import__plan.definitions, b->rdb.value);

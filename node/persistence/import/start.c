@@ -71,7 +71,7 @@ bool import_run(struct io *io, const sigset_t *signals)
 {
     bool found;
     bool done = config.appendonly && import__state(io) == IMPORT_DONE;
-    if (done || (config.appendonly && (atomic_load(&node.load.units) > 0 || had_data))) {
+    if (done || (config.appendonly && (atomic_load(&node.load.records) > 0 || had_data))) {
         import__pass_over();
         /* Write the "done" mark, because the next startup may drop an empty checkpoint and would
          * then import the files. */
@@ -131,7 +131,7 @@ static bool take(struct worker *w, enum rc (*part)(struct worker *w, struct buf 
     struct buf why;
     buf_init(&why, MEM_NODE);
     /* Commands need a current clock, and no event-loop iteration may have run yet. */
-    shard_pass_begin(&w->shard);
+    shard_begin_iteration(&w->shard);
     enum rc rc = part(w, &why);
     if (rc != RC_OK && rc != RC_CLOSED)
         say("the data of redis-server cannot be imported", rc, &why);

@@ -81,7 +81,7 @@ static bool primary_admits(struct conn *c, const struct request *rq, const struc
     if (error != NULL)
         dispatch_refuse(c, rq, error);
     else if (flows.leads)
-        flow__gate_reply(c, a->any_slot ? JOURNAL_SLOT_ALL : a->slot);
+        flow__commit_wait_reply(c, a->any_slot ? JOURNAL_SLOT_ALL : a->slot);
     return error == NULL;
 }
 

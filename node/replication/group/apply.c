@@ -20,7 +20,7 @@ struct flow_block {
     struct flow_block *_Atomic next;
     _Atomic uint32_t readers;
     enum flow_type type;
-    uint64_t offset; /* For FLOW_UNITS blocks: the flow offset of the first byte. */
+    uint64_t offset; /* For FLOW_RECORDS blocks: the flow offset of the first byte. */
     struct buf bytes;
 };
 struct reader { /* One shard's read position in one flow. */
@@ -52,7 +52,7 @@ static void add_block(struct flow_inlet *in, enum flow_type type, struct buf byt
                              .type = type,
                              .offset = in->received,
                              .bytes = bytes};
-    if (type == FLOW_UNITS) in->received += bytes.len;
+    if (type == FLOW_RECORDS) in->received += bytes.len;
     in->queued_bytes += sizeof *b + bytes.len;
     if (in->newest != NULL) in->newest->next = b;
     in->newest = b;
@@ -66,7 +66,7 @@ void flow__apply_queue(struct flow_inlet *in, enum flow_type type)
     add_block(in, type, in->partial);
     buf_init(&in->partial, MEM_JOURNAL);
     /* The newest block cannot be freed, so follow a large one with an empty one. */
-    if (large) add_block(in, FLOW_UNITS, in->partial);
+    if (large) add_block(in, FLOW_RECORDS, in->partial);
     flow__wake(in->layout.readers & ~(UINT64_C(1) << worker_self()->index));
 }
 
@@ -86,7 +86,7 @@ static void leave_block(struct reader *r, uint32_t flow)
 }
 
 /* Advances to the next block with unread data. Returns false if there is none. */
-static bool has_units(struct reader *r, uint32_t flow)
+static bool has_records(struct reader *r, uint32_t flow)
 {
     assert(r->at <= r->block->bytes.len);
     while (r->at == r->block->bytes.len) {
@@ -117,7 +117,7 @@ static COLD void damage(const char *what, const struct buf *detail)
     flow__diverge(true);
 }
 
-static void run_unit(struct shard *s, const struct journal_unit *u)
+static void run_record(struct shard *s, const struct journal_record *u)
 {
     assert_slow(flow__worker(s->index)->applying && worker_is_held(node.workers[s->index]));
     struct buf why = {.tag = MEM_CLUSTER};
@@ -127,22 +127,22 @@ static void run_unit(struct shard *s, const struct journal_unit *u)
     buf_free(&why);
 }
 
-static void apply_unit(struct shard *s, uint32_t flow, const struct journal_unit_raw *raw)
+static void apply_record(struct shard *s, uint32_t flow, const struct journal_record_raw *raw)
 {
     assert_slow(flow < flows.count);
     struct buf *args = &appliers[s->index].args;
     struct bytes rest = raw->args;
     args->len = 0;
-    while (rest.len > 0 && journal_unit_arg(&rest, (void *)buf_room(args, sizeof rest)))
+    while (rest.len > 0 && journal_record_arg(&rest, (void *)buf_room(args, sizeof rest)))
         args->len += sizeof rest;
-    struct journal_unit u = {.args = (const void *)args->data,
-                             .argc = (uint32_t)(args->len / sizeof rest),
-                             .opcode = raw->opcode,
-                             .slot = raw->slot,
-                             .db = raw->db,
-                             .engine = raw->engine,
-                             .log = (uint16_t)flow,
-                             .logs = (uint16_t)flows.count};
+    struct journal_record u = {.args = (const void *)args->data,
+                               .argc = (uint32_t)(args->len / sizeof rest),
+                               .opcode = raw->opcode,
+                               .slot = raw->slot,
+                               .db = raw->db,
+                               .engine = raw->engine,
+                               .log = (uint16_t)flow,
+                               .logs = (uint16_t)flows.count};
     if (unlikely(u.engine != 0 && u.slot == JOURNAL_SLOT_ALL)) {
         /* Every flow carries a copy of an engine definition. Each shard applies it from just one
          * flow, as if it were its own record. */
@@ -151,13 +151,13 @@ static void apply_unit(struct shard *s, uint32_t flow, const struct journal_unit
         u.logs = (uint16_t)s->count;
     }
     if (likely(rest.len == 0 && u.db == 0))
-        run_unit(s, &u);
+        run_record(s, &u);
     else
         damage("a malformed record", &(struct buf){.len = 0});
 }
 
 /* Returns true if the repair's snapshot already includes this record's effect. */
-static bool is_superseded(uint32_t flow, const struct journal_unit_raw *u, uint64_t end)
+static bool is_superseded(uint32_t flow, const struct journal_record_raw *u, uint64_t end)
 {
     const struct flow_plan *plan = &flow_replica.plan;
     return unlikely(end <= plan->cut[flow]) && !flow__is_wide(u->engine, u->opcode, u->slot) &&
@@ -171,15 +171,15 @@ static void apply_group(struct flow_worker *fw, uint32_t flow, const struct flow
     struct shard *s = &fw->worker->shard;
     const struct reader *r = &appliers[s->index].readers[flow];
     const uint8_t *data = r->block->bytes.data + r->at;
-    bool live = r->block->type == FLOW_UNITS;
+    bool live = r->block->type == FLOW_RECORDS;
     uint64_t end = r->block->offset + r->at + g->bytes;
-    struct journal_unit_raw u = g->first;
+    struct journal_record_raw u = g->first;
     assert_slow(r->at + g->bytes <= r->block->bytes.len);
     for (size_t at = 0; at < g->bytes; at += u.bytes) {
-        if (at > 0 && journal_unit_decode(data + at, g->bytes - at, &u) != RC_OK) return;
+        if (at > 0 && journal_record_decode(data + at, g->bytes - at, &u) != RC_OK) return;
         if (u.slot != JOURNAL_SLOT_ALL && slot_shard(u.slot, s->count) != s->index) continue;
         if (live && is_superseded(flow, &u, end)) continue;
-        apply_unit(s, flow, &u);
+        apply_record(s, flow, &u);
         const struct journal_head head = {
             .opcode = u.opcode, .slot = u.slot, .engine = u.engine, .txid = g->txid};
         if (live) flow__note(fw, flow, &head, end);
@@ -191,7 +191,7 @@ static void pass_group(struct flow_worker *fw, uint32_t flow, const struct flow_
     struct reader *r = &appliers[fw->worker->index].readers[flow];
     r->at += g->bytes;
     r->stands = false;
-    if (r->block->type != FLOW_UNITS || unlikely(damaged)) return;
+    if (r->block->type != FLOW_RECORDS || unlikely(damaged)) return;
     assert(fw->applied[flow] + g->bytes == r->block->offset + r->at);
     stat_set(&fw->applied[flow], r->block->offset + r->at);
     fw->moved = true;
@@ -201,7 +201,7 @@ static void pass_group(struct flow_worker *fw, uint32_t flow, const struct flow_
 
 static bool is_for_all(const struct reader *r, const struct flow_group *g)
 {
-    return r->block->type == FLOW_UNITS &&
+    return r->block->type == FLOW_RECORDS &&
            ((g->shards & (g->shards - 1)) != 0 || (g->flows & (g->flows - 1)) != 0);
 }
 
@@ -212,10 +212,10 @@ static void prefetch(const struct shard *s, const struct flow_group *groups, uin
     struct db_key keys[BATCH_GROUPS];
     uint32_t n = 0, overflow[BATCH_GROUPS], overflows = 0;
     for (uint32_t i = 0; i < count; i++) {
-        const struct journal_unit_raw *u = &groups[i].first;
+        const struct journal_record_raw *u = &groups[i].first;
         struct bytes args = u->args, name;
         if (groups[i].shards != UINT64_C(1) << s->index ||
-            flow__is_wide(u->engine, u->opcode, u->slot) || !journal_unit_arg(&args, &name))
+            flow__is_wide(u->engine, u->opcode, u->slot) || !journal_record_arg(&args, &name))
             continue;
         keys[n] = (struct db_key){.name = name, .hash = hash_bytes(name), .slot = u->slot};
         db_prefetch_slot(s->ks, &keys[n++]);
@@ -251,7 +251,7 @@ static bool apply_batch(struct flow_worker *fw, uint32_t flow)
     struct flow_group groups[BATCH_GROUPS];
     uint32_t count = 0;
     assert(appliers[s->index].drop_slot == SLOT_COUNT);
-    if (!flow__reads(fw, flow) || r->stands || !has_units(r, flow)) return false;
+    if (!flow__reads(fw, flow) || r->stands || !has_records(r, flow)) return false;
     if (r->block->type == FLOW_SNAPSHOT && load_strings(s, r)) return true;
     for (size_t at = r->at; count < BATCH_GROUPS && at < r->block->bytes.len; count++) {
         if (!scan(r, at, flow, &groups[count])) {
@@ -266,7 +266,7 @@ static bool apply_batch(struct flow_worker *fw, uint32_t flow)
         flow__ask_pause();
         return false;
     }
-    if (r->block->type == FLOW_UNITS && count > 1) prefetch(s, groups, count);
+    if (r->block->type == FLOW_RECORDS && count > 1) prefetch(s, groups, count);
     shard_tx_begin(s, 0, 0);
     for (uint32_t i = 0; i < count; i++) {
         if (groups[i].shards >> s->index & 1) apply_group(fw, flow, &groups[i]);
@@ -298,9 +298,10 @@ static bool drop_keys(struct shard *s)
     struct buf names = {.tag = MEM_CLUSTER};
     if (db_scan_slot(a->drop_cursor) != slot) a->drop_cursor = db_scan_from_slot(slot);
     a->drop_cursor = db_scan(s->ks, 0, a->drop_cursor, collect_key, &names);
-    const struct journal_unit_raw del = {.opcode = OP_DEL, .slot = slot, .args = buf_bytes(&names)};
+    const struct journal_record_raw del = {
+        .opcode = OP_DEL, .slot = slot, .args = buf_bytes(&names)};
     shard_tx_begin(s, 0, 0);
-    if (names.len > 0) apply_unit(s, slot_shard(slot, flows.count), &del);
+    if (names.len > 0) apply_record(s, slot_shard(slot, flows.count), &del);
     shard_tx_end(s);
     buf_free(&names);
     return true;
@@ -331,7 +332,7 @@ static bool may_apply(struct flow_worker *fw)
     return may;
 }
 
-void flow__apply_pass(struct flow_worker *fw)
+void flow__apply_iteration(struct flow_worker *fw)
 {
     assert(worker_is_self(fw->worker) && flow_replica.stage >= REPLICA_STREAMS && !flows.leads);
     struct shard *s = &fw->worker->shard;
@@ -448,11 +449,12 @@ static void clear_shard(struct flow_worker *fw, uint64_t unused)
     struct shard *s = &fw->worker->shard;
     (void)unused;
     engines_clear(s);
-    run_unit(s, &(struct journal_unit){.opcode = OP_FLUSHALL,
-                                       .slot = JOURNAL_SLOT_ALL,
-                                       .log = (uint16_t)s->index,
-                                       .logs = (uint16_t)s->count});
-    if (s->index == 0) run_unit(s, &(struct journal_unit){.opcode = OP_FUNCTION_FLUSH, .logs = 1});
+    run_record(s, &(struct journal_record){.opcode = OP_FLUSHALL,
+                                           .slot = JOURNAL_SLOT_ALL,
+                                           .log = (uint16_t)s->index,
+                                           .logs = (uint16_t)s->count});
+    if (s->index == 0)
+        run_record(s, &(struct journal_record){.opcode = OP_FUNCTION_FLUSH, .logs = 1});
     memcpy(fw->wide, flow_replica.plan.cut, sizeof fw->wide);
 }
 
@@ -479,7 +481,7 @@ void flow__apply_begin(struct worker *w)
         struct flow_inlet *in = &flow_replica.inlets[i];
         in->layout = flow_layout_of(i, flows.count, node.shards);
         in->newest = NULL;
-        add_block(in, FLOW_UNITS, (struct buf){.tag = MEM_JOURNAL});
+        add_block(in, FLOW_RECORDS, (struct buf){.tag = MEM_JOURNAL});
         snapshots_left += in->newest->readers;
         for (uint64_t left = in->layout.readers; left != 0; left &= left - 1)
             appliers[__builtin_ctzll(left)].readers[i] =

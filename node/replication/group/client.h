@@ -1,5 +1,5 @@
 /* node/replication/group/client.h: the replication state of a client connection, used only on
- * the connection's worker. Most of it serves the gate, which is a commit wait: it holds a reply
+ * the connection's worker. Most of it serves the commit wait, which holds a reply
  * back until the writes that it depends on are committed in the group. */
 #ifndef MOON_NODE_REPLICATION_GROUP_CLIENT_H
 #define MOON_NODE_REPLICATION_GROUP_CLIENT_H
@@ -28,7 +28,7 @@ struct flow_client {
     /* Output positions, counted like conn.out_begin. Output up to open_end may be sent. Output
      * up to wait_end has waited since wait_ms for `needs` to be committed. */
     uint64_t open_end, wait_end, wait_ms;
-    /* The value of `term` in gate.c when the client's commands were admitted. That counter rises
+    /* The value of `term` in commit_wait.c when the client's commands were admitted. That counter rises
      * whenever this node stops serving as primary. */
     uint64_t term;
     enum topo_mode wait_level;
@@ -40,12 +40,12 @@ struct flow_token {
     struct flow_position at;
 };
 
-/* ---- The commit wait and postponed requests (gate.c). */
+/* ---- The commit wait and postponed requests (commit_wait.c). */
 /* Returns the connection's replication state, creating it on first use. */
 struct flow_client *flow__client(struct conn *c);
 /* Makes the reply to the next request of `c` wait for the commit of `slot`, or of all slots with
  * JOURNAL_SLOT_ALL. */
-void flow__gate_reply(struct conn *c, uint16_t slot);
+void flow__commit_wait_reply(struct conn *c, uint16_t slot);
 /* Postpones the current request. It is parsed again when the state changes. */
 void flow__hold_request(struct conn *c);
 static inline enum topo_mode flow__level(const struct flow_client *fc)

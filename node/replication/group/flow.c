@@ -125,12 +125,12 @@ void flow_take_bulk(const struct bus_bulk *bulk)
 
 /* ---- the tap, which receives each effect of a shard */
 
-static void on_unit(struct shard_tap *t, const struct journal_head *head, bool joined,
-                    const struct bytes *args, uint32_t argc)
+static void on_record(struct shard_tap *t, const struct journal_head *head, bool joined,
+                      const struct bytes *args, uint32_t argc)
 {
     struct flow_worker *fw = container_of(t, struct flow_worker, tap);
     assert_slow(worker_is_held(fw->worker) && flows.stream != 0);
-    if (unlikely(head->txid != 0)) stat_bump(&fw->tx_units, 1);
+    if (unlikely(head->txid != 0)) stat_bump(&fw->tx_records, 1);
     if (!flows.leads) {
         if (likely(fw->applying)) return;
         if (head->engine == 0 && head->opcode == OP_TX)
@@ -264,7 +264,7 @@ static void when_alone(struct worker *w, bool alone)
     pause_wanted = false;
     while_paused(w);
     barrier_end();
-    flow__clients_begin_pass(w);
+    flow__clients_begin_iteration(w);
     flow__wake(UINT64_MAX);
 }
 
@@ -305,14 +305,14 @@ bool flow_may_write(const struct worker *w)
            (is_alone(w) || (o->role == GROUP_PRIMARY && o->service == GROUP_SERVE));
 }
 
-static void pass_begin(struct worker *w)
+static void iteration_begin(struct worker *w)
 {
     bool alone = is_alone(w);
     if (flow_alone[w->index] != alone) flow_alone[w->index] = alone;
-    flow__clients_begin_pass(w);
+    flow__clients_begin_iteration(w);
 }
 
-static void pass_end(struct worker *w)
+static void iteration_end(struct worker *w)
 {
     struct flow_worker *fw = part_state(w, flow);
     assert_slow(worker_is_self(w) && !fw->applying);
@@ -324,11 +324,11 @@ static void pass_end(struct worker *w)
     }
     if (w->stage != WORKER_RUNS && fw->stop_ms == 0) fw->stop_ms = flow__now_ms(fw) + STOP_WAIT_MS;
     if (woken) take_arrivals(fw);
-    flow__primary_pass(fw);
-    if (w->stage == WORKER_RUNS && (!flows.leads || woken)) flow__replica_pass(fw);
+    flow__primary_iteration(fw);
+    if (w->stage == WORKER_RUNS && (!flows.leads || woken)) flow__replica_iteration(fw);
     if (woken || fw->moved) flow__want_output(fw);
     if (fw->moved) flow__log_position(fw);
-    flow__clients_pass(w);
+    flow__clients_iteration(w);
     bool busy =
         w->outstanding > handover_shutdowns[w->index] || w->txn.open > 0 || w->txn.waits > 0;
     if (fw->obeyed != flows.orders.serial && !(busy && flows.orders.service == GROUP_HOLD))
@@ -370,7 +370,7 @@ static void enter_cluster(struct worker *w)
     struct flow_worker *fw = part_state(w, flow);
     assert(!(open_workers >> w->index & 1));
     fw->worker = w;
-    fw->tap.unit = on_unit;
+    fw->tap.record = on_record;
     fw->listener = (struct log_listener){.moved = on_log_moved, .ctx = fw};
     fw->output = (struct task){.run = output, .name = "flow"};
     fw->tick.fire = on_tick;
@@ -410,8 +410,8 @@ const struct worker_part flow_part = {.state_bytes = sizeof(struct flow_worker),
                                       .cluster_only = true,
                                       .open = open_part,
                                       .enter_cluster = enter_cluster,
-                                      .pass_begin = pass_begin,
-                                      .pass_end = pass_end,
+                                      .iteration_begin = iteration_begin,
+                                      .iteration_end = iteration_end,
                                       .pending = pending,
                                       .conn_closed = flow__client_closed,
                                       .owes = owes,

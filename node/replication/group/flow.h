@@ -38,10 +38,10 @@ void flow_postpone(struct conn *c);
 bool flow_may_write(const struct worker *w);
 /* Declares that the next output of `c` may reveal any write so far. On a primary it then waits
  * until those writes are committed. */
-void flow_gate_output(struct conn *c);
+void flow_commit_wait_output(struct conn *c);
 /* The commit wait of a connection with CONN_COMMITS. Returns how many of the first `ready` bytes
  * of c->out may be sent now. The connection is flushed again when more may be sent. */
-size_t flow_gate(struct conn *c, size_t ready);
+size_t flow_commit_wait(struct conn *c, size_t ready);
 
 /* Returns how many repairs and full syncs this replica has begun, and in *copying_out whether
  * one is in progress. */
@@ -62,7 +62,7 @@ void flow_ends(uint64_t *out);
 bool flow_is_committed(const uint64_t *ends);
 /* Returns true if this WAL record is a position marker that a replica logged during a repair or
  * full sync. */
-bool flow_marks_copying(const struct journal_unit *u);
+bool flow_marks_copying(const struct journal_record *u);
 
 /* Writes the replication position into a checkpoint's log as the checkpoint begins. All shards
  * are paused. */

@@ -58,10 +58,10 @@ struct flow_worker {
     uint64_t durable[SHARDS_MAX]; /* The offsets that are applied and synced to this node's disk. */
     bool moved;                   /* `applied` has advanced since the position was last logged. */
     /* Counts of cross-shard transaction records that are logged, and that are synced. */
-    uint64_t tx_units, tx_synced;
+    uint64_t tx_records, tx_synced;
     /* A pending sync: `durable` advances to these offsets once the WAL is synced up to `lsn`. */
     struct flow_fsync {
-        uint64_t lsn, tx_units, applied[SHARDS_MAX];
+        uint64_t lsn, tx_records, applied[SHARDS_MAX];
         bool asked;
     } fsync;
     _Alignas(64) atomic_bool woken;
@@ -127,7 +127,7 @@ void flow__changes(struct flow_changes *out);
 void flow__place(const struct flow_position *at, bool loading);
 void flow__log_positions(void); /* Logs the position on every shard. Call it in a pause. */
 void flow__log_position(struct flow_worker *fw);
-void flow__on_replay(struct shard *s, const struct journal_unit *u);
+void flow__on_replay(struct shard *s, const struct journal_record *u);
 /* Adopts the position found during replay. It is called once, in a pause. */
 void flow__recover(void);
 
@@ -136,16 +136,16 @@ void flow__recover(void);
 bool flow__fsync_step(struct flow_worker *fw);
 void flow__want_fsync(uint32_t flow, uint64_t offset);
 
-/* ---- Clients whose replies are in a commit wait (gate.c). */
+/* ---- Clients whose replies are in a commit wait (commit_wait.c). */
 bool flow__has_lease(void);
 /* Makes the workers check their waiting clients again. Any thread may call it. */
 void flow__wake_clients(void);
 void flow__clients_tick(struct worker *w);
 /* Called in a pause. The flags say whether this node began or stopped serving as primary. */
 void flow__clients_paused(bool began, bool ended);
-void flow__clients_begin_pass(struct worker *w);
+void flow__clients_begin_iteration(struct worker *w);
 void flow__clients_stop(struct worker *w);
-void flow__clients_pass(struct worker *w);
+void flow__clients_iteration(struct worker *w);
 bool flow__clients_wait(const struct worker *w);
 void flow__client_closed(struct conn *c);
 

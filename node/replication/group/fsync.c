@@ -20,16 +20,16 @@ static bool transactions_are_synced(const struct shard *s)
 {
     bool synced = !s->tail.unfinished;
     for (uint32_t i = 0; i < node.shards; i++)
-        synced &= stat_get(&flow__worker(i)->tx_synced) == stat_get(&flow__worker(i)->tx_units);
+        synced &= stat_get(&flow__worker(i)->tx_synced) == stat_get(&flow__worker(i)->tx_records);
     return synced;
 }
 
 static bool complete(struct flow_worker *fw)
 {
-    assert(fw->tx_synced <= fw->fsync.tx_units && fw->fsync.tx_units <= fw->tx_units);
+    assert(fw->tx_synced <= fw->fsync.tx_records && fw->fsync.tx_records <= fw->tx_records);
     assert(!flows.loading);
     fw->fsync.lsn = 0;
-    stat_set(&fw->tx_synced, fw->fsync.tx_units);
+    stat_set(&fw->tx_synced, fw->fsync.tx_records);
     if (!transactions_are_synced(&fw->worker->shard)) {
         flow__retry(fw);
         return false;
@@ -51,7 +51,7 @@ bool flow__fsync_step(struct flow_worker *fw)
         return false;
     }
     bool rose = f->lsn != 0 && journal_durable_lsn(log) >= f->lsn && complete(fw);
-    bool behind = fw->tx_synced != fw->tx_units, urgent = behind;
+    bool behind = fw->tx_synced != fw->tx_records, urgent = behind;
     for (uint32_t i = 0; i < flows.count; i++) {
         if (!flow__reads(fw, i) || fw->durable[i] >= fw->applied[i]) continue;
         behind = true;
@@ -60,7 +60,7 @@ bool flow__fsync_step(struct flow_worker *fw)
     }
     if (behind && f->lsn == 0) {
         f->lsn = journal_lsn(log);
-        f->tx_units = fw->tx_units;
+        f->tx_records = fw->tx_records;
         f->asked = false;
         memcpy(f->applied, fw->applied, flows.count * sizeof *f->applied);
         if (journal_durable_lsn(log) >= f->lsn) return complete(fw) || rose;

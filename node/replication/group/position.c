@@ -131,7 +131,7 @@ void flow_restate(struct worker *w, struct journal *checkpoint)
 
 /* ---- reading markers from the WAL */
 
-bool flow_marks_copying(const struct journal_unit *u)
+bool flow_marks_copying(const struct journal_record *u)
 {
     struct marker m;
     if (u->engine != 0 || u->opcode != OP_TX || u->argc != 1 ||
@@ -166,7 +166,7 @@ static void enter_stream(struct replay *r, struct flow_worker *fw, const struct 
     flow__hold_keys(true);
 }
 
-static void read_marker(struct replay *r, struct flow_worker *fw, const struct journal_unit *u)
+static void read_marker(struct replay *r, struct flow_worker *fw, const struct journal_record *u)
 {
     struct marker m = {.stream = 0};
     memcpy(&m, u->args[0].data, u->args[0].len < sizeof m ? u->args[0].len : sizeof m);
@@ -194,7 +194,7 @@ static void read_marker(struct replay *r, struct flow_worker *fw, const struct j
     r->wide = false;
 }
 
-void flow__on_replay(struct shard *s, const struct journal_unit *u)
+void flow__on_replay(struct shard *s, const struct journal_record *u)
 {
     assert(!flows.started);
     struct replay *r = &replays[s->index];

@@ -358,7 +358,7 @@ static void read_lane(struct flow_worker *fw, struct flow_feed *feed)
     flow__lane_drop(fw, feed, why);
 }
 
-void flow__primary_pass(struct flow_worker *fw)
+void flow__primary_iteration(struct flow_worker *fw)
 {
     assert_slow(worker_is_self(fw->worker));
     struct worker *w = fw->worker;

@@ -68,7 +68,7 @@ extern struct flow_primary {
 void flow__primary_obey(const struct group_orders *before);
 void flow__primary_paused(void);
 void flow__primary_accept(struct flow_worker *fw, struct flow_link *link, struct topo_id from);
-void flow__primary_pass(struct flow_worker *fw);
+void flow__primary_iteration(struct flow_worker *fw);
 void flow__primary_stop(struct flow_worker *fw);
 /* Returns true if an online replica has not acknowledged all of this worker's flow. */
 bool flow__primary_owes(const struct flow_worker *fw);

@@ -196,7 +196,7 @@ static const char *on_data(struct flow_inlet *in, const struct flow_message *m)
 {
     assert(in == &flow_replica.inlets[in->layout.flow] && in->layout.flow < flows.count);
     bool in_snapshot = in->snapshot_due && in->received == flow_replica.plan.cut[in->layout.flow];
-    if (in_snapshot == (m->type == FLOW_UNITS)) return "a message out of order";
+    if (in_snapshot == (m->type == FLOW_RECORDS)) return "a message out of order";
     if (!buf_try_room(&in->partial, m->body.len)) return "out of memory";
     buf_add_bytes(&in->partial, m->body);
     if (in_snapshot) in->snapshot_bytes += m->body.len;
@@ -208,7 +208,7 @@ static const char *on_data(struct flow_inlet *in, const struct flow_message *m)
 static const char *on_message(struct flow_inlet *in, const struct flow_message *m)
 {
     uint32_t stage = flow_replica.stage;
-    bool data = m->type == FLOW_UNITS || m->type == FLOW_SNAPSHOT || m->type == FLOW_SNAPSHOT_END;
+    bool data = m->type == FLOW_RECORDS || m->type == FLOW_SNAPSHOT || m->type == FLOW_SNAPSHOT_END;
     if (data && stage == REPLICA_STREAMS) return on_data(in, m);
     if (m->type == FLOW_PONG) {
         if (in->pong.stamp == 0) in->pong = m->pong;
@@ -270,7 +270,7 @@ static bool ack_is_due(const struct flow_inlet *in, struct flow_ack *ack_out)
     return memcmp(ack_out, &in->told, sizeof in->told) != 0;
 }
 
-void flow__replica_pass(struct flow_worker *fw)
+void flow__replica_iteration(struct flow_worker *fw)
 {
     assert_slow(worker_is_self(fw->worker));
     bool streams = flow_replica.stage == REPLICA_STREAMS;
@@ -290,7 +290,7 @@ void flow__replica_pass(struct flow_worker *fw)
             flow__replica_fail("a flow could not be connected");
         }
     }
-    if (flow_replica.stage >= REPLICA_STREAMS) flow__apply_pass(fw);
+    if (flow_replica.stage >= REPLICA_STREAMS) flow__apply_iteration(fw);
     if (flow_replica.stage == REPLICA_DRAINS && fw->worker->index == 0) flow__ask_pause();
 }
 

@@ -57,7 +57,7 @@ static inline bool flow__copy_is_due(void)
 bool flow__replica_paused(bool leave);
 void flow__replica_accept(struct flow_worker *fw, struct flow_link *link, uint32_t flow,
                           uint64_t attempt);
-void flow__replica_pass(struct flow_worker *fw);
+void flow__replica_iteration(struct flow_worker *fw);
 void flow__replica_output(struct flow_worker *fw, bool durable_rose);
 void flow__replica_stop(struct flow_worker *fw);
 void flow__replica_fail(const char *why); /* Ends the session. Any worker may call it. */
@@ -70,7 +70,7 @@ void flow__apply_clear(struct worker *w); /* Drops all data. Call it in a pause.
 void flow__apply_end(void);               /* Frees the queues. Call it in a pause. */
 /* Moves in->partial into the queue as a block. */
 void flow__apply_queue(struct flow_inlet *in, enum flow_type type);
-void flow__apply_pass(struct flow_worker *fw);
+void flow__apply_iteration(struct flow_worker *fw);
 /* Applies, in a pause, the record groups that span several shards or flows. */
 void flow__apply_paused(struct worker *w);
 bool flow__apply_loaded(void); /* Returns true once every shard has applied the snapshot. */

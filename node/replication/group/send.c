@@ -46,8 +46,8 @@ uint64_t flow__backlog_bytes(void)
 static struct flow_slots walked_slots;
 static _Atomic uint32_t walks_left;
 
-static void save_unit(struct shard_tap *t, const struct journal_head *head, bool joined,
-                      const struct bytes *args, uint32_t argc)
+static void save_record(struct shard_tap *t, const struct journal_head *head, bool joined,
+                        const struct bytes *args, uint32_t argc)
 {
     struct flow_lane *lane = container_of(t, struct flow_source, walk.out)->walk_for;
     assert_slow(lane == NULL || lane->snapshot_due);
@@ -55,7 +55,7 @@ static void save_unit(struct shard_tap *t, const struct journal_head *head, bool
     if (lane != NULL) flow_backlog_add(&lane->snapshot, head, false, args, argc);
 }
 
-static void save_engine_unit(void *snapshot, uint8_t engine, const struct engine_unit *u)
+static void save_engine_record(void *snapshot, uint8_t engine, const struct engine_record *u)
 {
     const struct journal_head head = {
         .opcode = u->kind, .slot = u->slot, .db = u->db, .engine = engine};
@@ -78,13 +78,13 @@ void flow__snapshot_begin(struct flow_feed *feed, const struct flow_plan *plan)
         struct flow_source *source = &flow_primary.sources[i];
         struct flow_lane *lane = &feed->lanes[i];
         assert(!source->walks && !lane->snapshot_due);
-        if (plan->kind == FLOW_FULL) engines_restate(s, save_engine_unit, &lane->snapshot);
+        if (plan->kind == FLOW_FULL) engines_restate(s, save_engine_record, &lane->snapshot);
         lane->snapshot_due = true;
         /* Let the backlog grow by the size of the data. Dropping the replica sooner would only
          * start a copy that is larger than the backlog. */
         lane->keep_bytes = db_data_bytes(s->ks);
         source->walk = (struct snap_effects){.shard = s,
-                                             .out.unit = save_unit,
+                                             .out.record = save_record,
                                              .slots = walked_slots.bits,
                                              .with_engines = plan->kind == FLOW_FULL};
         source->walk_for = lane;
@@ -190,7 +190,7 @@ static void put_stream(uint32_t flow, struct flow_lane *lane)
     if (fsync > lane->fsync_told) flow_link_put(lane->link, FLOW_FSYNC, &fsync, sizeof fsync);
     lane->fsync_told = fsync;
     if (lane->snapshot_due && lane->sent == lane->cut) put_snapshot(source, lane);
-    put_range(lane->link, FLOW_UNITS, &source->backlog, &lane->sent,
+    put_range(lane->link, FLOW_RECORDS, &source->backlog, &lane->sent,
               lane->snapshot_due ? lane->cut : source->backlog.end);
 }
 

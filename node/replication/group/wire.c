@@ -83,7 +83,7 @@ static bool read_body(struct flow_message *m)
     case FLOW_SNAPSHOT_END:
         return m->body.len == 0 && !m->more;
     case FLOW_REFUSE:
-    case FLOW_UNITS:
+    case FLOW_RECORDS:
     case FLOW_SNAPSHOT:
         return true;
     }
@@ -129,17 +129,17 @@ static bool is_joined(const uint8_t *at, const uint8_t *end)
 {
     while (at < end && (*at++ & 0x80)) /* Skip the record's length varint. */
         continue;
-    return at < end && (*at & UNIT_JOINED);
+    return at < end && (*at & RECORD_JOINED);
 }
 
-bool flow_group_scan(struct bytes units, const struct flow_layout *layout, struct flow_group *out)
+bool flow_group_scan(struct bytes records, const struct flow_layout *layout, struct flow_group *out)
 {
-    struct journal_unit_raw later, *u = &out->first;
+    struct journal_record_raw later, *u = &out->first;
     out->bytes = 0;
     out->shards = out->txid = 0;
     out->flows = UINT64_C(1) << layout->flow;
     do {
-        if (journal_unit_decode(units.data + out->bytes, units.len - out->bytes, u) != RC_OK)
+        if (journal_record_decode(records.data + out->bytes, records.len - out->bytes, u) != RC_OK)
             return false;
         if (u->slot == JOURNAL_SLOT_ALL)
             out->shards |= layout->readers;
@@ -153,16 +153,16 @@ bool flow_group_scan(struct bytes units, const struct flow_layout *layout, struc
         }
         out->bytes += u->bytes;
         u = &later;
-    } while (is_joined(units.data + out->bytes, units.data + units.len));
+    } while (is_joined(records.data + out->bytes, records.data + records.len));
     return (out->flows >> layout->flow & 1) && out->flows >> (layout->flows - 1) <= 1;
 }
 
 void flow_backlog_add(struct byte_window *b, const struct journal_head *head, bool joined,
                       const struct bytes *args, uint32_t argc)
 {
-    size_t size = journal_unit_size(head, args, argc);
+    size_t size = journal_record_size(head, args, argc);
     uint8_t *p = byte_window_extend(b, size + varint_len(size), joined);
-    p += journal_unit_encode_head(p, head, joined, size);
+    p += journal_record_encode_head(p, head, joined, size);
     for (uint32_t i = 0; i < argc; i++) {
         p = varint_put(p, args[i].len);
         if (likely(args[i].len > 0)) memcpy(p, args[i].data, args[i].len);

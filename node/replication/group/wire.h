@@ -21,7 +21,7 @@ enum flow_type {
     FLOW_PLAN = 4,
     FLOW_JOIN = 5,
     FLOW_REFUSE = 6,
-    FLOW_UNITS = 7,
+    FLOW_RECORDS = 7,
     FLOW_SNAPSHOT = 8,
     FLOW_SNAPSHOT_END = 9,
     FLOW_ACK = 10,
@@ -106,7 +106,7 @@ struct flow_group {
     uint64_t shards; /* Bit mask of the replica's shards that the group affects. */
     uint64_t txid;   /* The cross-shard transaction that the group is part of, or 0. */
     uint64_t flows;  /* Bit mask of the transaction's flows, or just the group's own flow. */
-    struct journal_unit_raw first;
+    struct journal_record_raw first;
 };
 /* Says which of a replica's shards (`readers`) hold slots of one flow. */
 struct flow_layout {
@@ -114,9 +114,9 @@ struct flow_layout {
     uint64_t readers;
 };
 struct flow_layout flow_layout_of(uint32_t flow, uint32_t flows, uint32_t shards);
-/* Describes the record group at the start of `units`. Returns false if the records are malformed
+/* Describes the record group at the start of `records`. Returns false if the records are malformed
  * or belong to another flow. */
-MUST_CHECK bool flow_group_scan(struct bytes units, const struct flow_layout *layout,
+MUST_CHECK bool flow_group_scan(struct bytes records, const struct flow_layout *layout,
                                 struct flow_group *out);
 
 /* Appends an encoded record. A group of joined records stays in one chunk. */

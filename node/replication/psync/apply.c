@@ -164,7 +164,7 @@ enum rc apply_words(struct worker *w, uint8_t db, const struct bytes *argv, uint
 
 /* ---- WAL records sent by a Moon primary */
 
-enum rc apply_unit(struct worker *w, struct journal_unit u)
+enum rc apply_record(struct worker *w, struct journal_record u)
 {
     assert(w->index == 0 && workers_are_paused());
     struct buf why;
@@ -193,7 +193,7 @@ enum rc apply_unit(struct worker *w, struct journal_unit u)
 
 /* Validates a record, because the replay code trusts its input. A keyspace record must affect a
  * single key and have the arguments that its command needs. */
-static bool is_well_formed(const struct shard *s, const struct journal_unit *u)
+static bool is_well_formed(const struct shard *s, const struct journal_record *u)
 {
     if (u->engine != 0) return u->slot < SLOT_COUNT || u->slot == JOURNAL_SLOT_ALL;
     const struct cmd_spec *spec = u->opcode < s->opcodes ? s->by_opcode[u->opcode] : NULL;
@@ -203,24 +203,24 @@ static bool is_well_formed(const struct shard *s, const struct journal_unit *u)
            u->argc + 1 >= (uint32_t)(spec->arity < 0 ? -spec->arity : spec->arity);
 }
 
-enum rc apply_encoded_unit(struct worker *w, struct bytes encoded)
+enum rc apply_encoded_record(struct worker *w, struct bytes encoded)
 {
     assert(workers_are_paused());
-    struct journal_unit_raw raw = {.bytes = 0};
+    struct journal_record_raw raw = {.bytes = 0};
     struct bytes arg;
     struct buf args;
     buf_init(&args, MEM_NODE);
-    bool whole = journal_unit_decode(encoded.data, encoded.len, &raw) == RC_OK;
-    while (whole && journal_unit_arg(&raw.args, &arg))
+    bool whole = journal_record_decode(encoded.data, encoded.len, &raw) == RC_OK;
+    while (whole && journal_record_arg(&raw.args, &arg))
         buf_add(&args, &arg, sizeof arg);
-    struct journal_unit u = {.args = (const void *)args.data,
-                             .argc = (uint32_t)(args.len / sizeof arg),
-                             .opcode = raw.opcode,
-                             .slot = raw.slot,
-                             .db = raw.db,
-                             .engine = raw.engine};
+    struct journal_record u = {.args = (const void *)args.data,
+                               .argc = (uint32_t)(args.len / sizeof arg),
+                               .opcode = raw.opcode,
+                               .slot = raw.slot,
+                               .db = raw.db,
+                               .engine = raw.engine};
     enum rc rc = whole && raw.args.len == 0 && is_well_formed(&w->shard, &u)
-                     ? apply_unit(w, u)
+                     ? apply_record(w, u)
                      : refuse(w, RC_INVALID, BYTES_LIT("a WAL record"), BYTES_LIT("it is damaged"));
     buf_free(&args);
     return rc;

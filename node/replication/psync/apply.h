@@ -16,8 +16,8 @@ struct request apply_prepare(uint8_t db, const struct bytes *argv, uint32_t argc
 bool apply_has_room(void); /* Returns true if every shard's WAL can take more writes now. */
 enum rc apply_request(struct worker *w, const struct request *rq, int64_t now_ms);
 enum rc apply_words(struct worker *w, uint8_t db, const struct bytes *argv, uint32_t argc);
-enum rc apply_unit(struct worker *w, struct journal_unit u);
-enum rc apply_encoded_unit(struct worker *w, struct bytes encoded);
+enum rc apply_record(struct worker *w, struct journal_record u);
+enum rc apply_encoded_record(struct worker *w, struct bytes encoded);
 /* Returns how many of the primary's commands failed. Any thread may call it. */
 uint64_t apply_refusals(void);
 

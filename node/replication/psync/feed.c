@@ -181,8 +181,8 @@ static bool is_restored(const struct journal_head *head, const struct bytes *arg
            (head->opcode != OP_XCFGSET || bytes_is(args[1], "NODE"));
 }
 
-static void on_unit(struct shard_tap *t, const struct journal_head *head, bool joined,
-                    const struct bytes *args, uint32_t argc)
+static void on_record(struct shard_tap *t, const struct journal_head *head, bool joined,
+                      const struct bytes *args, uint32_t argc)
 {
     assert_slow(dispatch_feed != NULL && worker_is_held(node.workers[t - taps]));
     (void)joined;
@@ -320,7 +320,7 @@ void feed_switch(bool on)
             shard_tap_remove(s, &taps[i]);
             continue;
         }
-        taps[i] = (struct shard_tap){.unit = on_unit,
+        taps[i] = (struct shard_tap){.record = on_record,
                                      .group = on_group,
                                      .value = on_value,
                                      .fields_expire = on_fields_expire,

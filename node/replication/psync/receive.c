@@ -5,7 +5,7 @@
 #include <unistd.h>
 
 #include "node/config/config.h"
-#include "node/persistence/dump_unit.h"
+#include "node/persistence/dump_record.h"
 #include "node/persistence/notes.h"
 #include "node/replication/part.h"
 #include "node/replication/psync/apply.h"
@@ -29,7 +29,7 @@ struct receiver {
     struct staging_load load;
     struct staged_batch *batch[SHARDS_MAX];
     /* Function libraries and engine records, kept as RDB strings until the swap. */
-    struct buf libraries, units;
+    struct buf libraries, records;
     struct buf commands; /* The commands of RDB_COMMANDS entries, kept until the swap. */
     uint64_t keys;
 };
@@ -149,7 +149,7 @@ static bool take_key(struct receiver *r)
 static bool take_about(struct receiver *r)
 {
     int64_t db;
-    if (bytes_is(r->file.key, DUMP_UNIT)) rdb_add_text(&r->units, r->file.value);
+    if (bytes_is(r->file.key, DUMP_RECORD)) rdb_add_text(&r->records, r->file.value);
     if (!bytes_is(r->file.key, "repl-stream-db") || !num_parse_i64(r->file.value, &db)) return true;
     r->u->db = (uint8_t)(db < 0 ? 0 : db);
     return db < config.databases ||
@@ -186,13 +186,13 @@ static enum rc load_library(struct worker *w, struct bytes source)
     return apply_words(w, 0, argv, COUNT_OF(argv));
 }
 
-static enum rc load_unit(struct worker *w, struct bytes field)
+static enum rc wal_load_record(struct worker *w, struct bytes field)
 {
-    struct journal_unit unit;
+    struct journal_record record;
     struct bytes *args;
-    if (!dump_unit_read(field, &unit, &args)) return RC_CORRUPT;
-    enum rc rc = unit.engine != 0 ? apply_unit(w, unit) : RC_CORRUPT;
-    mem_free(MEM_NODE, args, unit.argc * sizeof *args + 1);
+    if (!dump_record_read(field, &record, &args)) return RC_CORRUPT;
+    enum rc rc = record.engine != 0 ? apply_record(w, record) : RC_CORRUPT;
+    mem_free(MEM_NODE, args, record.argc * sizeof *args + 1);
     return rc;
 }
 
@@ -240,7 +240,7 @@ static enum job_result finish(struct worker *w, struct upstream *u, void *arg)
     assert(node.load.syncs && backlog.relays);
     feed_switch(true);
     cross_tx_begin(&w->cross, node_txid(w));
-    bool ok = staging_drop_old(w) == RC_OK && load_each(w, &r->units, load_unit) &&
+    bool ok = staging_drop_old(w) == RC_OK && load_each(w, &r->records, wal_load_record) &&
               load_each(w, &r->libraries, load_library) && staging_swap_in(w) == RC_OK &&
               load_commands(w, buf_bytes(&r->commands));
     cross_tx_end(&w->cross);
@@ -262,7 +262,7 @@ bool upstream_load(struct upstream *u)
     if (!staging_claim())
         return upstream_fail(u, "the data directory cannot be written: %s", strerror(errno));
     buf_init(&r.libraries, MEM_NODE);
-    buf_init(&r.units, MEM_NODE);
+    buf_init(&r.records, MEM_NODE);
     buf_init(&r.commands, MEM_NODE);
     u->db = 0;
     atomic_store(&u->sync_bytes, 0);
@@ -282,7 +282,7 @@ bool upstream_load(struct upstream *u)
     assert(atomic_load(&r.load.batches) == 0);
     rdb_in_free(&r.in);
     buf_free(&r.libraries);
-    buf_free(&r.units);
+    buf_free(&r.records);
     buf_free(&r.commands);
     return ok;
 }

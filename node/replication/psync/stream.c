@@ -14,7 +14,7 @@
  * it has finished the snapshot. */
 #define ACK_SOON_MS 50
 
-enum step_kind { STEP_NONE, STEP_REQUEST, STEP_UNIT, STEP_MULTI, STEP_EXEC };
+enum step_kind { STEP_NONE, STEP_REQUEST, STEP_RECORD, STEP_MULTI, STEP_EXEC };
 struct step {
     enum step_kind kind;
     struct request rq; /* For every kind of step, rq.key.db is the database selected after it. */
@@ -67,10 +67,10 @@ static void prefetch(const struct step *steps, size_t count)
 static enum rc run_step(struct worker *w, const struct step *s)
 {
     assert(s->kind != (w->cross.in_tx ? STEP_MULTI : STEP_EXEC));
-    const size_t prefix = sizeof UNIT_PREFIX - 1;
+    const size_t prefix = sizeof RECORD_PREFIX - 1;
     if (s->kind == STEP_REQUEST) return apply_request(w, &s->rq, s->now_ms);
-    if (s->kind == STEP_UNIT)
-        return apply_encoded_unit(
+    if (s->kind == STEP_RECORD)
+        return apply_encoded_record(
             w, bytes_view(s->rq.argv[1].data + prefix, s->rq.argv[1].len - prefix));
     if (s->kind == STEP_MULTI) cross_tx_begin(&w->cross, node_txid(w));
     if (s->kind == STEP_EXEC) cross_tx_end(&w->cross);
@@ -158,9 +158,9 @@ static bool plan_step(struct stream_reader *r, struct resp_request c, struct ste
     if (bytes_is(name, "replconf")) {
         r->asked = true;
     } else if (bytes_is(name, "ping")) {
-        if (c.argc == 2 && c.argv[1].len >= sizeof UNIT_PREFIX &&
-            memcmp(c.argv[1].data, UNIT_PREFIX, sizeof UNIT_PREFIX - 1) == 0)
-            s->kind = STEP_UNIT;
+        if (c.argc == 2 && c.argv[1].len >= sizeof RECORD_PREFIX &&
+            memcmp(c.argv[1].data, RECORD_PREFIX, sizeof RECORD_PREFIX - 1) == 0)
+            s->kind = STEP_RECORD;
         /* Skip SCRIPT, which Redis sends before version 7. The scripts' effects follow anyway. */
     } else if (!bytes_is(name, "script")) {
         s->kind = STEP_REQUEST;

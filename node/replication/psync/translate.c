@@ -60,20 +60,20 @@ static bool add_as_it_is(struct buf *out, const struct effect *e)
 
 static bool add_for_moon(struct buf *out, const struct effect *e)
 {
-    uint8_t small[UNIT_HEAD_BYTES_MAX];
+    uint8_t small[RECORD_HEAD_BYTES_MAX];
     struct journal_head head = *e->head;
-    struct buf unit;
+    struct buf record;
     head.txid = head.shards_mask = 0;
-    size_t size = journal_unit_size(&head, e->args, e->argc);
-    buf_init(&unit, MEM_JOURNAL);
-    buf_add_bytes(&unit, WORD(UNIT_PREFIX));
-    buf_add(&unit, small, journal_unit_encode_head(small, &head, false, size));
+    size_t size = journal_record_size(&head, e->args, e->argc);
+    buf_init(&record, MEM_JOURNAL);
+    buf_add_bytes(&record, WORD(RECORD_PREFIX));
+    buf_add(&record, small, journal_record_encode_head(small, &head, false, size));
     for (uint32_t i = 0; i < e->argc; i++) {
-        buf_add(&unit, small, (size_t)(varint_put(small, e->args[i].len) - small));
-        buf_add_bytes(&unit, e->args[i]);
+        buf_add(&record, small, (size_t)(varint_put(small, e->args[i].len) - small));
+        buf_add_bytes(&record, e->args[i]);
     }
-    COMMAND(out, WORD("PING"), buf_bytes(&unit));
-    buf_free(&unit);
+    COMMAND(out, WORD("PING"), buf_bytes(&record));
+    buf_free(&record);
     return true;
 }
 

@@ -17,7 +17,7 @@
 #define NOT_MOON_SCRIPT "redis.call(unpack(ARGV))"
 /* A PING whose argument is this prefix and an encoded WAL record. Only Moon applies it; engines'
  * effects travel this way. */
-#define UNIT_PREFIX "moon-unit:"
+#define RECORD_PREFIX "moon-unit:"
 
 struct effect { /* An effect that has just run: the key is still as the effect left it. */
     const struct shard *shard;

@@ -23,13 +23,13 @@ void require(bool holds, const char *what)
 
 /* ---- the group, wired as in node/cluster/group.c, over a data plane that obeys at once and never lags */
 
-static void send_beat(void *node, struct topo_id to, const struct group_beat *beat)
+static void send_heartbeat(void *node, struct topo_id to, const struct group_heartbeat *heartbeat)
 {
     const struct sim_node *n = node;
     struct buf body;
     buf_init(&body, MEM_TEST);
-    group_beat_encode(beat, &body);
-    (void)bus_send(n->loop->bus, to, BUS_GROUP, GROUP_BEAT, buf_bytes(&body));
+    group_heartbeat_encode(heartbeat, &body);
+    (void)bus_send(n->loop->bus, to, BUS_GROUP, GROUP_HEARTBEAT, buf_bytes(&body));
     buf_free(&body);
 }
 
@@ -58,14 +58,15 @@ static void set_lease(void *node, uint64_t until_ms)
     ((struct sim_node *)node)->lease_until_ms = until_ms;
 }
 
-static bool take_beat(struct loop *l, const struct bus_node *from, uint16_t channel, uint8_t type,
-                      struct bytes body)
+static bool take_heartbeat(struct loop *l, const struct bus_node *from, uint16_t channel,
+                           uint8_t type, struct bytes body)
 {
     const struct sim_node *n = l->opts.ctx;
-    struct group_beat beat;
+    struct group_heartbeat heartbeat;
     if (channel != BUS_GROUP) return false;
-    require(type == GROUP_BEAT && group_beat_decode(body, &beat), "beats are readable");
-    group_receive(n->group, from->id, &beat);
+    require(type == GROUP_HEARTBEAT && group_heartbeat_decode(body, &heartbeat),
+            "beats are readable");
+    group_receive(n->group, from->id, &heartbeat);
     return true;
 }
 
@@ -86,7 +87,7 @@ static void step_group(struct loop *l)
     struct group_inputs in = {
         .now_ms = l->now_ms,
         .topology = loop__topology(l),
-        .me = {ctl_me(l->ctl), ctl_life(l->ctl)},
+        .me = {ctl_me(l->ctl), ctl_listed_incarnation(l->ctl)},
         .settings = {.lease_ms = LEASE_MS, .restart_wait_ms = nodes.timeout_ms},
         .report = &report};
     if (group_step(n->group, &in)) loop_wake_in(l, 1);
@@ -145,7 +146,7 @@ void node_start(uint32_t host)
 {
     static const struct clock clock = {.wall_us = wall_us, .mono_ns = mono_ns};
     static const struct loop_part part = {
-        .tick = offer_vitals, .on_turn = step_group, .on_message = take_beat};
+        .tick = offer_vitals, .on_turn = step_group, .on_message = take_heartbeat};
     static const struct loop_part *const parts[] = {&part};
     struct sim_node *n = &nodes.at[host];
     char why[LOOP_WHY_BYTES] = "";
@@ -166,7 +167,7 @@ void node_start(uint32_t host)
         .new_group = network_id(host),
         .seed = rng_next(&nodes.rng)};
     memcpy(o.ctl.new_cluster.bytes, o.ctl.new_node.bytes, sizeof o.ctl.new_cluster.bytes);
-    n->group = group_new(&(struct group_outputs){send_beat, propose, obey, set_lease, n});
+    n->group = group_new(&(struct group_outputs){send_heartbeat, propose, obey, set_lease, n});
     n->lease_until_ms = 0;
     n->turned_ms = network_now_ms();
     require(loop_open(&o, &n->loop, why, sizeof why) == RC_OK, why);

@@ -7,7 +7,7 @@
 #define FIRST_LSN 1u
 #define ARGS_MAX 8u
 
-struct recovered_log { /* its units follow */
+struct recovered_log { /* its WAL records follow */
     uint16_t log, logs;
     uint32_t bytes;
 };
@@ -16,18 +16,18 @@ struct recovered_log { /* its units follow */
 
 enum rc journal_reserve(struct journal *j, size_t body_bytes)
 {
-    return buf_try_room(&j->units, body_bytes / 2) ? RC_OK : RC_NOMEM;
+    return buf_try_room(&j->records, body_bytes / 2) ? RC_OK : RC_NOMEM;
 }
 
 void journal_append(struct journal *j, const struct journal_head *head, const struct bytes *args,
                     uint32_t argc)
 {
-    uint8_t piece[UNIT_HEAD_BYTES_MAX];
-    size_t size = journal_unit_size(head, args, argc);
-    buf_add(&j->units, piece, journal_unit_encode_head(piece, head, j->joins, size));
+    uint8_t piece[RECORD_HEAD_BYTES_MAX];
+    size_t size = journal_record_size(head, args, argc);
+    buf_add(&j->records, piece, journal_record_encode_head(piece, head, j->joins, size));
     for (uint32_t i = 0; i < argc; i++) {
-        buf_add(&j->units, piece, (size_t)(varint_put(piece, args[i].len) - piece));
-        buf_add_bytes(&j->units, args[i]);
+        buf_add(&j->records, piece, (size_t)(varint_put(piece, args[i].len) - piece));
+        buf_add_bytes(&j->records, args[i]);
     }
     j->joins = j->in_group;
 }
@@ -42,10 +42,10 @@ void journal_group_end(struct journal *j)
     j->in_group = j->joins = false;
 }
 
-void journal_pass(struct journal *j, int64_t wall_us)
+void journal_end_iteration(struct journal *j, int64_t wall_us)
 {
     (void)wall_us;
-    j->written = j->units.len;
+    j->written = j->records.len;
 }
 
 void journal_sync_now(struct journal *j)
@@ -62,7 +62,7 @@ bool disk_complete_sync(struct journal *j)
 
 uint64_t journal_lsn(const struct journal *j)
 {
-    return FIRST_LSN + j->units.len;
+    return FIRST_LSN + j->records.len;
 }
 
 uint64_t journal_safe_lsn(const struct journal *j)
@@ -82,10 +82,10 @@ void journal_stats_read(const struct journal *j, struct journal_stats *out)
 
 /* ---- a crash */
 
-static struct journal_unit_raw unit_at(const struct buf *units, size_t at)
+static struct journal_record_raw record_at(const struct buf *records, size_t at)
 {
-    struct journal_unit_raw u;
-    enum rc rc = journal_unit_decode(units->data + at, units->len - at, &u);
+    struct journal_record_raw u;
+    enum rc rc = journal_record_decode(records->data + at, records->len - at, &u);
     assert(rc == RC_OK);
     return u;
 }
@@ -93,7 +93,7 @@ static struct journal_unit_raw unit_at(const struct buf *units, size_t at)
 static bool has_part(const struct journal *j, size_t end, uint64_t txid)
 {
     for (size_t at = 0; at < end;) {
-        struct journal_unit_raw u = unit_at(&j->units, at);
+        struct journal_record_raw u = record_at(&j->records, at);
         at += u.bytes;
         if (u.txid == txid) return true;
     }
@@ -103,10 +103,10 @@ static bool has_part(const struct journal *j, size_t end, uint64_t txid)
 /* Where the first group begins that is torn, or whose transaction lacks a part in another log. */
 static size_t whole_bytes(const struct world_node *n, const size_t *ends, uint32_t log)
 {
-    const struct buf *units = &n->disk.logs[log].units;
-    for (size_t at = 0, group = 0; at < units->len;) {
-        struct journal_unit_raw u = unit_at(units, at);
-        if (!(u.flags & UNIT_JOINED)) group = at;
+    const struct buf *records = &n->disk.logs[log].records;
+    for (size_t at = 0, group = 0; at < records->len;) {
+        struct journal_record_raw u = record_at(records, at);
+        if (!(u.flags & RECORD_JOINED)) group = at;
         at += u.bytes;
         if (at > ends[log]) return group;
         for (uint32_t i = 0; u.txid != 0 && i < n->shards; i++)
@@ -114,7 +114,7 @@ static size_t whole_bytes(const struct world_node *n, const size_t *ends, uint32
                 !has_part(&n->disk.logs[i], ends[i], u.txid))
                 return group;
     }
-    return units->len;
+    return records->len;
 }
 
 void disk_crash(struct world_node *n, bool power_loss)
@@ -136,14 +136,14 @@ void disk_crash(struct world_node *n, bool power_loss)
     for (uint32_t i = 0; i < n->shards; i++) {
         struct recovered_log head = {(uint16_t)i, (uint16_t)n->shards, (uint32_t)ends[i]};
         buf_add(&n->disk.recovered, &head, sizeof head);
-        buf_add(&n->disk.recovered, n->disk.logs[i].units.data, ends[i]);
+        buf_add(&n->disk.recovered, n->disk.logs[i].records.data, ends[i]);
     }
 }
 
 void disk_close_logs(struct journal_set *disk)
 {
     for (uint32_t i = 0; i < WORLD_SHARDS_MAX; i++)
-        buf_free(&disk->logs[i].units);
+        buf_free(&disk->logs[i].records);
     memset(disk->logs, 0, sizeof disk->logs);
 }
 
@@ -163,20 +163,20 @@ enum rc journal_replay_open(struct journal_set *set, struct io *io,
     return RC_OK;
 }
 
-static bool replay_unit(const struct journal_replay_opts *opts, struct recovered_log from,
-                        struct journal_unit_raw raw)
+static bool replay_record(const struct journal_replay_opts *opts, struct recovered_log from,
+                          struct journal_record_raw raw)
 {
     struct bytes args[ARGS_MAX];
     if (raw.slot != JOURNAL_SLOT_ALL && slot_shard(raw.slot, opts->shards) != opts->shard)
         return true;
-    struct journal_unit u = {.txid = raw.txid,
-                             .shards_mask = raw.shards_mask,
-                             .args = args,
-                             .opcode = raw.opcode,
-                             .slot = raw.slot,
-                             .log = from.log,
-                             .logs = from.logs};
-    while (u.argc < ARGS_MAX && journal_unit_arg(&raw.args, &args[u.argc]))
+    struct journal_record u = {.txid = raw.txid,
+                               .shards_mask = raw.shards_mask,
+                               .args = args,
+                               .opcode = raw.opcode,
+                               .slot = raw.slot,
+                               .log = from.log,
+                               .logs = from.logs};
+    while (u.argc < ARGS_MAX && journal_record_arg(&raw.args, &args[u.argc]))
         u.argc++;
     return raw.args.len == 0 && opts->apply(opts->ctx, &u);
 }
@@ -192,9 +192,9 @@ enum rc journal_replay_step(struct journal_replay *r, uint32_t budget_us, bool *
         memcpy(&head, r->recovered->data + at, sizeof head);
         at += sizeof head;
         for (size_t end = at + head.bytes; at < end;) {
-            struct journal_unit_raw raw = unit_at(r->recovered, at);
+            struct journal_record_raw raw = record_at(r->recovered, at);
             at += raw.bytes;
-            if (!replay_unit(&r->opts, head, raw)) return RC_CORRUPT;
+            if (!replay_record(&r->opts, head, raw)) return RC_CORRUPT;
         }
     }
     return RC_OK;

@@ -1,5 +1,5 @@
 /* tests/sim/group/journal.h: a model of the writing and replaying calls of shard/journal/journal.h, linked in their place:
- * real units in memory, without frames and files, under `appendfsync everysec`. */
+ * real WAL records in memory, without frames and files, under `appendfsync everysec`. */
 #ifndef MOON_TESTS_SIM_GROUP_JOURNAL_H
 #define MOON_TESTS_SIM_GROUP_JOURNAL_H
 
@@ -10,7 +10,7 @@
 struct world_node;
 
 struct journal {
-    struct buf units;
+    struct buf records;
     size_t written, syncing, durable; /* bytes of them */
     bool in_group, joins;
 };

@@ -1,5 +1,5 @@
 /* tests/sim/group/process_clients.c: the clients of one node, in place of node/conn.c and node/dispatch. A request passes
- * flow_admits(), runs on the shard of its key, and its reply, a struct operation in conn.out, passes flow_gate(). */
+ * flow_admits(), runs on the shard of its key, and its reply, a struct operation in conn.out, passes flow_commit_wait(). */
 #include <stdio.h>
 
 #include "cluster/topology/slotmap.h"
@@ -240,7 +240,8 @@ void clients_run(struct worker *w)
 static void flush(struct client *c)
 {
     struct conn *conn = &c->conn;
-    size_t open = conn->flags & CONN_COMMITS ? flow_gate(conn, conn->out.len) : conn->out.len;
+    size_t open =
+        conn->flags & CONN_COMMITS ? flow_commit_wait(conn, conn->out.len) : conn->out.len;
     for (size_t at = 0; at < open; at += sizeof(struct operation)) {
         struct operation op;
         memcpy(&op, conn->out.data + at, sizeof op);

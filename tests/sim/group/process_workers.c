@@ -159,8 +159,8 @@ static void log_moved(struct shard *s)
 
 void workers_write_log(struct shard *s)
 {
-    if (s->journal == NULL || s->journal->written == s->journal->units.len) return;
-    shard_pass_end(s);
+    if (s->journal == NULL || s->journal->written == s->journal->records.len) return;
+    shard_end_iteration(s);
     log_moved(s);
 }
 
@@ -188,10 +188,10 @@ static void pass(void *ctx)
 {
     struct worker *w = ctx;
     (void)shard_look_at_cut(&w->shard);
-    flow_part.pass_begin(w);
+    flow_part.iteration_begin(w);
     if (w->index == 0 && (pause_work != NULL || saving_due != NULL)) run_barriers(w);
     clients_run(w);
-    flow_part.pass_end(w);
+    flow_part.iteration_end(w);
     workers_write_log(&w->shard);
     clients_flush(w);
 }
@@ -263,7 +263,7 @@ static void open_worker(uint32_t index)
     shard_init(&w->shard, &opts, &threads[index].io.io, &clock,
                (struct reactor_handler){.ctx = w, .pass = pass});
     rng_seed(&w->shard.rng, index);
-    shard_pass_begin(&w->shard);
+    shard_begin_iteration(&w->shard);
     (void)flow_part.open(w);
 }
 
@@ -345,7 +345,7 @@ static void free_process(void)
     for (uint32_t i = 0; i < node.shards; i++) {
         struct worker *w = enter(i);
         w->stage = WORKER_STOPS;
-        flow_part.pass_end(w); /* takes the connections that have just arrived */
+        flow_part.iteration_end(w); /* takes the connections that have just arrived */
         flow_part.close_files(w);
         (void)io_turn(w->shard.io, 0);
     }

@@ -45,7 +45,7 @@ static void deliver(struct world *w)
         if (w->packets[i].due_ms > w->now_ms || w->now_ms < to->paused_ms) continue;
         struct packet p = w->packets[i];
         w->packets[i] = w->packets[--w->packets_count];
-        if (to->group != NULL) group_receive(to->group, w->nodes[p.from].me.node, &p.beat);
+        if (to->group != NULL) group_receive(to->group, w->nodes[p.from].me.node, &p.heartbeat);
     }
 }
 
@@ -256,12 +256,12 @@ static void strike_some(struct world *w, uint32_t kinds)
 
 /* ---- what a node's group puts out */
 
-static void send_beat(void *ctx, struct topo_id to, const struct group_beat *beat)
+static void send_heartbeat(void *ctx, struct topo_id to, const struct group_heartbeat *heartbeat)
 {
     struct world_node *n = ctx;
-    send_packet(
-        n->world,
-        (struct packet){.from = n->index, .to = world_node_of(n->world, to)->index, .beat = *beat});
+    send_packet(n->world, (struct packet){.from = n->index,
+                                          .to = world_node_of(n->world, to)->index,
+                                          .heartbeat = *heartbeat});
 }
 
 static bool propose(void *ctx, uint32_t type, const void *body)
@@ -304,7 +304,7 @@ static void set_lease(void *ctx, uint64_t until_ms)
 
 static void start_node(struct world_node *n)
 {
-    n->group = group_new(&(struct group_outputs){send_beat, propose, obey, set_lease, n});
+    n->group = group_new(&(struct group_outputs){send_heartbeat, propose, obey, set_lease, n});
     n->me.incarnation++;
     n->registered = n->proposing = false;
 }

@@ -32,7 +32,7 @@ struct world_focus {
 struct packet {
     uint32_t from, to;
     uint64_t due_ms;
-    struct group_beat beat;
+    struct group_heartbeat heartbeat;
 };
 
 struct world_node {

@@ -166,7 +166,7 @@ static struct shard *enter(struct node *n, uint32_t index)
     struct shard *s = &n->shard[index];
     (void)slab_use(s->slab);
     (void)shard_look_at_cut(s);
-    shard_pass_begin(s);
+    shard_begin_iteration(s);
     return s;
 }
 
@@ -174,7 +174,7 @@ static void turn(struct node *n)
 {
     for (uint32_t i = 0; i < n->count; i++) {
         struct shard *s = enter(n, i);
-        shard_pass_end(s);
+        shard_end_iteration(s);
         reactor_turn(&s->reactor, false);
     }
 }
@@ -289,7 +289,7 @@ static void run_some(struct node *n, struct rng *rng)
     uint16_t slot = slot_of_key(bytes_view(name, strcspn(name, " ")));
     struct shard *s = enter(n, slot_shard(slot, n->count));
     run(s, (uint8_t)(rng_below(rng, 4) == 0), (const char *)text.data);
-    if (rng_below(rng, 3) == 0) shard_pass_end(s);
+    if (rng_below(rng, 3) == 0) shard_end_iteration(s);
     buf_free(&text);
 }
 
@@ -302,7 +302,7 @@ static void run_everywhere(struct node *n, struct rng *rng, const char *text)
         shard_tx_begin(s, txid, mask);
         run(s, 0, text);
         shard_tx_end(s);
-        if (rng_below(rng, 2) == 0) shard_pass_end(s);
+        if (rng_below(rng, 2) == 0) shard_end_iteration(s);
     }
 }
 
@@ -357,7 +357,7 @@ static void close_groups(struct node *to)
         if (to->shard[i].tx.open) shard_tx_end(&to->shard[i]);
 }
 
-static void apply(struct node *to, const struct journal_unit *u)
+static void apply(struct node *to, const struct journal_record *u)
 {
     if (!u->joined) close_groups(to);
     for (uint32_t i = 0; i < to->count; i++) {
@@ -375,7 +375,7 @@ static void apply(struct node *to, const struct journal_unit *u)
 static bool copy_some(struct link *l, struct node *to)
 {
     struct bytes frames;
-    struct journal_unit u;
+    struct journal_record u;
     if (!l->told) return false;
     l->told = false;
     enum rc rc = log_follower_next(l->files, journal_safe_lsn(l->shard->journal), &frames);

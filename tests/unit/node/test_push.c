@@ -43,7 +43,7 @@ void node_ring(int signal_number)
 #define PUSH_BYTES 1024u
 static _Atomic uint64_t listener_id;
 static struct for_conn listener; /* set before its id is */
-static _Atomic uint32_t pushes_per_pass;
+static _Atomic uint32_t pushes_per_iteration;
 static _Atomic size_t most_ahead; /* on any worker */
 static _Thread_local uint64_t sets_seen;
 
@@ -57,23 +57,23 @@ static void push_one(struct worker *w)
 {
     char wire[PUSH_BYTES + 64], text[PUSH_BYTES + 1];
     (void)snprintf(text, sizeof text, "%u %-*llu", w->index, (int)PUSH_BYTES - 2,
-                   (unsigned long long)shard_gate(&w->shard));
+                   (unsigned long long)shard_commit_lsn(&w->shard));
     int len = snprintf(wire, sizeof wire, ">2\r\n$3\r\nlsn\r\n$%u\r\n%s\r\n", PUSH_BYTES, text);
     conn_push(w, &listener, bytes_view(wire, (size_t)len));
 }
 
-static void end_pass(struct worker *w)
+static void end_iteration(struct worker *w)
 {
     uint64_t sets = sets_of(w), before = sets_seen;
     sets_seen = sets;
     if (sets == before || atomic_load(&listener_id) == 0) return;
-    for (uint32_t i = 0; i < atomic_load(&pushes_per_pass); i++)
+    for (uint32_t i = 0; i < atomic_load(&pushes_per_iteration); i++)
         push_one(w);
     size_t ahead = atomic_load(&push_work(w)->ahead);
     if (ahead > atomic_load(&most_ahead)) atomic_store(&most_ahead, ahead);
 }
 
-static const struct worker_part test_part = {.pass_end = end_pass};
+static const struct worker_part test_part = {.iteration_end = end_iteration};
 
 /* ---- the node */
 
@@ -227,7 +227,7 @@ static struct client open_listener(uint32_t per_pass)
             listener = (struct for_conn){.id = number, .index = i, .home = (uint16_t)s};
         }
     assert_int_equal(listener.id, number);
-    atomic_store(&pushes_per_pass, per_pass);
+    atomic_store(&pushes_per_iteration, per_pass);
     atomic_store(&listener_id, number);
     return c;
 }
@@ -338,7 +338,7 @@ static void test_who_pushes_much_is_slowed(void **state)
     struct client mouth = open_client();
     listener = (struct for_conn){.id = UINT64_MAX}; /* gone: nobody is charged */
     atomic_store(&most_ahead, 0);
-    atomic_store(&pushes_per_pass, PER_PASS);
+    atomic_store(&pushes_per_iteration, PER_PASS);
     atomic_store(&listener_id, UINT64_MAX);
     for (uint32_t i = 0; i < WRITES; i++)
         say(&mouth, "SET a 1\r\n");

@@ -1,8 +1,8 @@
-/* journal.h without a disk, for tests of commands: units are kept in memory, and every command is held to
+/* journal.h without a disk, for tests of commands: WAL records are kept in memory, and every command is held to
  * what journal.h and exec.h ask of it:
  *   - room for what it appends was reserved in the same pass,
- *   - a unit's first argument is a key of the unit's slot,
- *   - more than one unit in a pass (DELs of expired keys aside) stands in one group.
+ *   - a WAL record's first argument is a key of the WAL record's slot,
+ *   - more than one WAL record in a pass (DELs of expired keys aside) stands in one group.
  * A pass of the fixture is one command. */
 #include "tests/unit/shard/cmd/journal_memory.h"
 
@@ -17,13 +17,13 @@
 #include "shard/exec/exec.h"
 #include "shard/journal/journal.h"
 
-/* What a unit takes beside its arguments: length, flags, opcode, slot, database; a count per argument. */
-#define UNIT_BYTES 16
+/* What a WAL record takes beside its arguments: length, flags, opcode, slot, database; a count per argument. */
+#define RECORD_BYTES 16
 #define ARG_BYTES 5
 #define TX_BYTES 18 /* txid, shards */
 
-struct unit {
-    struct unit *next;
+struct wal_record {
+    struct wal_record *next;
     struct journal_head head;
     bool goes_on; /* its group does not end with it */
     uint32_t argc;
@@ -33,18 +33,18 @@ struct unit {
 
 struct journal {
     struct journal_set *set;
-    struct unit *units, **tail;
-    struct unit *last; /* of the open group */
+    struct wal_record *records, **tail;
+    struct wal_record *last; /* of the open group */
     uint64_t count;
     size_t room;
     bool grouped;
-    uint32_t alone;  /* units of this pass outside of groups, DELs not counted */
+    uint32_t alone;  /* WAL records of this pass outside of groups, DELs not counted */
     uint32_t groups; /* of this pass */
 };
 
 struct journal_set {
     uint32_t logs;
-    uint64_t crash; /* units of log 0 that are found, UINT64_MAX: all */
+    uint64_t crash; /* WAL records of log 0 that are found, UINT64_MAX: all */
     struct journal log[SHARDS_MAX];
 };
 
@@ -57,7 +57,7 @@ enum rc journal_set_open(const struct journal_opts *opts, struct io *io, struct 
     set->logs = opts->logs;
     set->crash = UINT64_MAX;
     for (uint32_t i = 0; i < set->logs; i++)
-        set->log[i] = (struct journal){.set = set, .tail = &set->log[i].units};
+        set->log[i] = (struct journal){.set = set, .tail = &set->log[i].records};
     *out = set;
     return RC_OK;
 }
@@ -65,7 +65,7 @@ enum rc journal_set_open(const struct journal_opts *opts, struct io *io, struct 
 void journal_set_close(struct journal_set *set)
 {
     for (uint32_t i = 0; i < set->logs; i++) {
-        for (struct unit *u = set->log[i].units, *next; u != NULL; u = next) {
+        for (struct wal_record *u = set->log[i].records, *next; u != NULL; u = next) {
             next = u->next;
             mem_free(MEM_TEST, u, sizeof *u + u->bytes);
         }
@@ -99,10 +99,10 @@ enum rc journal_reserve(struct journal *j, size_t body_bytes)
     return RC_OK;
 }
 
-static void check_unit(struct journal *j, const struct journal_head *head, const struct bytes *args,
-                       uint32_t argc, size_t bytes)
+static void check_record(struct journal *j, const struct journal_head *head,
+                         const struct bytes *args, uint32_t argc, size_t bytes)
 {
-    size_t takes = bytes + UNIT_BYTES + argc * (size_t)(ARG_BYTES - 4);
+    size_t takes = bytes + RECORD_BYTES + argc * (size_t)(ARG_BYTES - 4);
     if (head->txid != 0) takes += TX_BYTES;
     if (takes > j->room)
         fail_msg("unit of opcode %u takes %zu bytes, room is left for %zu", head->opcode, takes,
@@ -126,9 +126,9 @@ void journal_append(struct journal *j, const struct journal_head *head, const st
     size_t bytes = 0;
     for (uint32_t i = 0; i < argc; i++)
         bytes += 4 + args[i].len;
-    check_unit(j, head, args, argc, bytes);
-    struct unit *u = mem_alloc(MEM_TEST, sizeof *u + bytes);
-    *u = (struct unit){.head = *head, .goes_on = j->grouped, .argc = argc, .bytes = bytes};
+    check_record(j, head, args, argc, bytes);
+    struct wal_record *u = mem_alloc(MEM_TEST, sizeof *u + bytes);
+    *u = (struct wal_record){.head = *head, .goes_on = j->grouped, .argc = argc, .bytes = bytes};
     j->last = u;
     uint8_t *p = u->data;
     for (uint32_t i = 0; i < argc; i++) {
@@ -157,7 +157,7 @@ void journal_group_end(struct journal *j)
     if (j->last != NULL) j->last->goes_on = false;
 }
 
-void journal_pass(struct journal *j, int64_t wall_us)
+void journal_end_iteration(struct journal *j, int64_t wall_us)
 {
     (void)wall_us;
     assert_false(j->grouped);
@@ -188,14 +188,14 @@ void journal_cut_known(struct journal *j, uint64_t lsn)
 
 void journal_stats_read(const struct journal *j, struct journal_stats *out)
 {
-    *out = (struct journal_stats){.units = j->count};
+    *out = (struct journal_stats){.records = j->count};
 }
 
 /* ---- reading */
 
-void journal_memory_crash(struct journal_set *set, uint64_t units)
+void journal_memory_crash(struct journal_set *set, uint64_t records)
 {
-    set->crash = units;
+    set->crash = records;
 }
 
 struct journal_head journal_memory_head(const struct journal_set *set, uint64_t number)
@@ -206,25 +206,25 @@ struct journal_head journal_memory_head(const struct journal_set *set, uint64_t 
 struct journal_head journal_memory_head_of(const struct journal_set *set, uint32_t log,
                                            uint64_t number)
 {
-    const struct unit *u = set->log[log].units;
+    const struct wal_record *u = set->log[log].records;
     for (; number > 0; number--)
         u = u->next;
     return u->head;
 }
 
-/* How many of the log's units are found. */
+/* How many of the log's WAL records are found. */
 static uint64_t found(const struct journal *j)
 {
     uint64_t whole = 0, n = 0;
-    for (const struct unit *u = j->units; u != NULL && n < j->set->crash; u = u->next) {
+    for (const struct wal_record *u = j->records; u != NULL && n < j->set->crash; u = u->next) {
         n++;
         if (!u->goes_on) whole = n;
     }
     return whole;
 }
 
-static bool apply_unit(const struct unit *u, uint32_t log, uint32_t logs, uint64_t lsn,
-                       bool (*apply)(void *ctx, const struct journal_unit *u), void *ctx)
+static bool apply_record(const struct wal_record *u, uint32_t log, uint32_t logs, uint64_t lsn,
+                         bool (*apply)(void *ctx, const struct journal_record *u), void *ctx)
 {
     struct bytes *args = mem_alloc(MEM_TEST, (u->argc + 1) * sizeof *args);
     const uint8_t *p = u->data;
@@ -234,16 +234,16 @@ static bool apply_unit(const struct unit *u, uint32_t log, uint32_t logs, uint64
         args[i] = bytes_view(p + 4, len);
         p += 4 + len;
     }
-    struct journal_unit unit = {.lsn = lsn,
-                                .args = args,
-                                .argc = u->argc,
-                                .opcode = u->head.opcode,
-                                .engine = u->head.engine,
-                                .slot = u->head.slot,
-                                .db = u->head.db,
-                                .log = (uint16_t)log,
-                                .logs = (uint16_t)logs};
-    bool ok = apply(ctx, &unit);
+    struct journal_record record = {.lsn = lsn,
+                                    .args = args,
+                                    .argc = u->argc,
+                                    .opcode = u->head.opcode,
+                                    .engine = u->head.engine,
+                                    .slot = u->head.slot,
+                                    .db = u->head.db,
+                                    .log = (uint16_t)log,
+                                    .logs = (uint16_t)logs};
+    bool ok = apply(ctx, &record);
     mem_free(MEM_TEST, args, (u->argc + 1) * sizeof *args);
     return ok;
 }
@@ -272,10 +272,11 @@ enum rc journal_replay_step(struct journal_replay *r, uint32_t budget_us, bool *
     const struct journal_replay_opts *o = &r->opts;
     const struct journal *j = &r->set->log[r->log];
     uint64_t lsn = 0, end = r->log == 0 ? found(j) : UINT64_MAX;
-    for (const struct unit *u = j->units; u != NULL && lsn < end; u = u->next, lsn++) {
+    for (const struct wal_record *u = j->records; u != NULL && lsn < end; u = u->next, lsn++) {
         bool mine =
             u->head.slot == JOURNAL_SLOT_ALL || slot_shard(u->head.slot, o->shards) == o->shard;
-        if (mine && !apply_unit(u, r->log, r->set->logs, lsn, o->apply, o->ctx)) return RC_CORRUPT;
+        if (mine && !apply_record(u, r->log, r->set->logs, lsn, o->apply, o->ctx))
+            return RC_CORRUPT;
     }
     *more_out = ++r->log < r->set->logs;
     return RC_OK;

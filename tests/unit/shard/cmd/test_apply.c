@@ -13,18 +13,18 @@
 #define TABLES                                                                                     \
     &string_cmds, &keys_cmds, &scan_cmds, &hash_cmds, &list_cmds, &set_cmds, &zset_cmds, &probe_cmds
 
-static enum rc apply(struct fixture *f, const struct journal_unit *u)
+static enum rc apply(struct fixture *f, const struct journal_record *u)
 {
     (void)slab_use(f->shard.slab);
     f->text.len = 0;
-    shard_pass_begin(&f->shard);
+    shard_begin_iteration(&f->shard);
     enum rc rc = shard_apply(&f->shard, u, &f->text);
-    shard_pass_end(&f->shard);
+    shard_end_iteration(&f->shard);
     buf_add_byte(&f->text, 0);
     return rc;
 }
 
-static bool apply_next(void *ctx, const struct journal_unit *u)
+static bool apply_next(void *ctx, const struct journal_record *u)
 {
     assert_int_equal(apply(ctx, u), RC_OK);
     return true;
@@ -64,9 +64,9 @@ static void test_a_copy_is_equal_and_logs(void **state)
     fixture_free(b);
 }
 
-static struct journal_unit unit_of(enum opcode op, const struct bytes *args, uint32_t argc)
+static struct journal_record record_of(enum opcode op, const struct bytes *args, uint32_t argc)
 {
-    return (struct journal_unit){
+    return (struct journal_record){
         .opcode = op, .args = args, .argc = argc, .slot = slot_of_key(args[0]), .logs = 1};
 }
 
@@ -75,7 +75,7 @@ static void test_refusals(void **state)
     (void)state;
     struct fixture *f = fixture_new(TABLES);
     const struct bytes args[] = {BYTES_LIT("k"), BYTES_LIT("v")};
-    struct journal_unit u = unit_of(OP_LPUSH, args, 2);
+    struct journal_record u = record_of(OP_LPUSH, args, 2);
     expect(f, "+OK\r\n", "SET", "k", "v");
     assert_int_equal(apply(f, &u), RC_CORRUPT);
     assert_non_null(strstr((const char *)f->text.data, "LPUSH at 0 is refused: -WRONGTYPE"));
@@ -91,7 +91,7 @@ static void test_waits_and_tells(void **state)
     (void)state;
     struct fixture *f = fixture_new(TABLES);
     const struct bytes args[] = {BYTES_LIT("k"), BYTES_LIT("v")};
-    const struct journal_unit u = unit_of(OP_SET, args, 2);
+    const struct journal_record u = record_of(OP_SET, args, 2);
     uint64_t hash = hash_bytes(args[0]);
     struct sched_entry e;
     sched_init(&f->shard.sched);

@@ -25,7 +25,7 @@ static void on_served(struct shard *s, struct waiter_part *p, struct buf *reply)
 {
     struct client *k = container_of(p, struct client, part);
     assert_null(p->in.entries);
-    shard_pass_end(
+    shard_end_iteration(
         s); /* to the log of these tests a pass is one command, and each one served is one */
     if (reply == NULL)
         k->dropped = true;
@@ -64,11 +64,11 @@ static bool block_args(struct fixture *f, struct client *k, const char *const *a
         rq->key = db_key(f->db, rq->argv[at[0]]);
     struct block_run run = {.waiter = &k->waiter};
     struct reply reply = {.out = &k->got, .proto = f->proto};
-    shard_pass_begin(&f->shard);
+    shard_begin_iteration(&f->shard);
     shard_run_waiter(&f->shard, rq, &run, &reply);
     if (run.waits) assert_true(shard_wait(&f->shard, &k->part, rq, &run));
     assert_false(run.lost);
-    shard_pass_end(&f->shard);
+    shard_end_iteration(&f->shard);
     return run.waits;
 }
 #define block(f, k, ...) block_args((f), (k), (const char *const[]){__VA_ARGS__, NULL})
@@ -76,7 +76,7 @@ static bool block_args(struct fixture *f, struct client *k, const char *const *a
 static void serve(struct fixture *f)
 {
     shard_serve_waiters(&f->shard);
-    shard_pass_end(&f->shard);
+    shard_end_iteration(&f->shard);
     assert_true(waiters_check(&f->shard.waiters));
 }
 
@@ -182,9 +182,9 @@ static void test_what_is_there_is_taken_only_if_claimed(void **state)
         struct waiter taken = {.taken = true, .proto = 2, .rq = rq};
         struct block_run run = {.waiter = &taken};
         struct reply reply = {.out = &f->shard.served, .proto = 2};
-        shard_pass_begin(&f->shard);
+        shard_begin_iteration(&f->shard);
         shard_run_waiter(&f->shard, &rq, &run, &reply);
-        shard_pass_end(&f->shard);
+        shard_end_iteration(&f->shard);
         assert_true(run.lost);
         assert_false(run.waits);
     }
@@ -262,7 +262,7 @@ static void let_go(struct fixture *f, struct held *h)
     tx_settle(&h->shard);
     assert_true(shard_serves_later(&f->shard));
     shard_serve_kept(&f->shard);
-    shard_pass_end(&f->shard);
+    shard_end_iteration(&f->shard);
     assert_true(waiters_check(&f->shard.waiters));
 }
 
@@ -331,7 +331,7 @@ static void test_who_gives_up_while_it_is_his_turn_lets_the_next_one_have_it(voi
     shard_unwait(&f->shard, &a.part);
     assert_true(shard_serves_later(&f->shard));
     shard_serve_kept(&f->shard);
-    shard_pass_end(&f->shard);
+    shard_end_iteration(&f->shard);
     expect_got(&a, "");
     expect_got(&b, "*2\r\n$1\r\nk\r\n$1\r\n1\r\n");
     assert_false(shard_serves_later(&f->shard));
@@ -358,7 +358,7 @@ static void test_a_move_apart_keeps_its_source_at_once(void **state)
     assert_true(shard_serves_apart(&f->shard));
     assert_true(waiter_take(&a.waiter)); /* its time is over */
     shard_serve_kept(&f->shard);
-    shard_pass_end(&f->shard);
+    shard_end_iteration(&f->shard);
     assert_true(a.dropped);
     assert_false(must_wait(f, "k"));
     expect_got(&a, "");

@@ -119,7 +119,7 @@ static void begin(struct node *n, uint64_t mask, bool writes)
 {
     struct shard *home = &n->shard[n->count - 1]->shard;
     (void)slab_use(home->slab);
-    shard_pass_begin(home);
+    shard_begin_iteration(home);
     n->cross.home = home;
     n->cross.count = n->count;
     n->cross.mask = (1u << n->count) - 1; /* all are held */
@@ -136,7 +136,7 @@ static void finish(struct node *n, bool writes)
     if (writes) cross_tx_end(&n->cross);
     cross_end(&n->cross);
     for (uint32_t i = 0; i < n->count; i++)
-        shard_pass_end(&n->shard[i]->shard);
+        shard_end_iteration(&n->shard[i]->shard);
 }
 
 static struct bytes run_over(struct node *n, const char *const *args)
@@ -159,7 +159,7 @@ static struct bytes run_over(struct node *n, const char *const *args)
         assert_memory_equal(got_.data, (wire), got_.len);                                          \
     } while (0)
 
-static uint64_t units(const struct node *n)
+static uint64_t records(const struct node *n)
 {
     uint64_t sum = 0;
     for (uint32_t i = 0; i < n->count; i++)
@@ -263,13 +263,13 @@ static bool fails_whole(const char *const *args, uint32_t nth)
     n.one_of_many = true;
     for (size_t i = 0; i < COUNT_OF(fill); i++)
         (void)run_over(&n, fill[i]);
-    uint64_t before = digest(&n), logged = units(&n);
+    uint64_t before = digest(&n), logged = records(&n);
     mem_fault_arm(nth);
     struct bytes wire = run_over(&n, args);
     bool fired = mem_fault_disarm();
     if (wire.data[0] == '-' && fired) {
         assert_true(digest(&n) == before);
-        assert_int_equal(units(&n), logged);
+        assert_int_equal(records(&n), logged);
     }
     end(&n);
     return fired;
@@ -296,11 +296,11 @@ static void test_parts(void **state)
     assert_int_not_equal(slot_shard(slot_of_key(BYTES_LIT("s1")), 2),
                          slot_shard(slot_of_key(BYTES_LIT("s2")), 2));
     over(&n, "+OK\r\n", "MSET", "s1", "1", "s2", "2");
-    uint64_t was = units(&n);
+    uint64_t was = records(&n);
     over(&n, ":0\r\n", "RENAMENX", "s1", "s2");
     over(&n, "-ERR no such key\r\n", "RENAME", "none", "s2");
     over(&n, "*0\r\n", "SINTER", "t1", "t2");
-    assert_int_equal(units(&n), was);
+    assert_int_equal(records(&n), was);
     uint64_t first = journal_lsn(n.shard[0]->shard.journal);
     over(&n, "+OK\r\n", "RENAME", "s1", "s2");
     for (uint64_t i = first; i < journal_lsn(n.shard[0]->shard.journal); i++) {
@@ -308,7 +308,7 @@ static void test_parts(void **state)
         assert_int_equal(head.txid, n.txid);
         assert_int_equal(head.shards_mask, 3);
     }
-    assert_int_equal(units(&n), was + 3);
+    assert_int_equal(records(&n), was + 3);
     over(&n, ":0\r\n", "SINTERSTORE", "s2", "t1", "t2"); /* s1's shard is of the sources */
     end(&n);
 }
@@ -362,7 +362,7 @@ static void test_widened(void **state)
                 }
                 finish(&n, true);
                 bool several = (logged & (logged - 1)) != 0;
-                assert_int_equal(units(&n) > 0, logged != 0);
+                assert_int_equal(records(&n) > 0, logged != 0);
                 for (uint32_t i = 0; i < SHARDS; i++) {
                     if (!(logged >> i & 1)) continue;
                     assert_int_equal(newest(&n, i).txid, several ? n.txid : 0);

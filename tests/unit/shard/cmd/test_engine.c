@@ -1,4 +1,4 @@
-/* What engines are told of, in which order, and what becomes of their own units. That it is told completely is seen by
+/* What engines are told of, in which order, and what becomes of their own WAL records. That it is told completely is seen by
  * all tests of commands: cmd_fixture.h. */
 #include "shard/cmd/cmd.h"
 
@@ -171,8 +171,8 @@ static int64_t sum_of(struct shard *s)
     return probe_sum(engine_state_of(&x, &probe_engine));
 }
 
-/* Counters are in the log only; a unit about all slots is about those of the shard that wrote it. */
-static void test_own_units(void **state)
+/* Counters are in the log only; a WAL record about all slots is about those of the shard that wrote it. */
+static void test_own_records(void **state)
 {
     (void)state;
     struct fixture *f = start();
@@ -195,7 +195,7 @@ int main(void)
         cmocka_unit_test(test_moves),
         cmocka_unit_test(test_databases),
         cmocka_unit_test(test_admission),
-        cmocka_unit_test(test_own_units),
+        cmocka_unit_test(test_own_records),
         cmocka_unit_test(test_events_follow_the_log),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,5 +1,5 @@
 /* A crash in the middle of what a command logs leaves all of it or nothing: every command that logs several
- * units, cut after each of them. MULTI and the scheduler build on this, and on shard_tx_begin(). */
+ * WAL records, cut after each of them. MULTI and the scheduler build on this, and on shard_tx_begin(). */
 #include "shard/cmd/cmd.h"
 
 #include <setjmp.h>
@@ -13,12 +13,12 @@
 #include "tests/lib/draws.h"
 #include "tests/unit/shard/cmd/journal_memory.h"
 
-static uint64_t units(const struct fixture *f)
+static uint64_t records(const struct fixture *f)
 {
     return journal_lsn(f->shard.journal);
 }
 
-/* Contents after a crash that left the first `count` units. */
+/* Contents after a crash that left the first `count` WAL records. */
 static uint64_t digest_after(struct fixture *f, uint64_t count)
 {
     journal_memory_crash(f->set, count);
@@ -103,20 +103,20 @@ static const char *const commands[][8] = {
     {"XAUTOCLAIM", "x1", "g", "new", "0", "-"},
 };
 
-/* Some lose the last of what their key held: its end is logged by the unit that takes it. */
+/* Some lose the last of what their key held: its end is logged by the WAL record that takes it. */
 static void test_all_or_nothing(void **state)
 {
     (void)state;
     for (size_t i = 0; i < COUNT_OF(commands); i++) {
         struct fixture *f = start();
-        uint64_t first = units(f), before = fixture_digest(f);
+        uint64_t first = records(f), before = fixture_digest(f);
         struct bytes wire = fixture_run(f, commands[i]);
         assert_int_not_equal(wire.data[0], '-');
-        uint64_t last = units(f), after = fixture_digest(f);
+        uint64_t last = records(f), after = fixture_digest(f);
         if (last < first + 2)
             fail_msg("%s logs %d units: not for this test", commands[i][0], (int)(last - first));
         assert_true(before != after);
-        /* One unit more or less of a long row of the same makes no difference. */
+        /* One WAL record more or less of a long row of the same makes no difference. */
         const uint64_t step = last - first < 20 ? 1 : draws_stride(37);
         for (uint64_t cut = first; cut < last; cut += step)
             if (digest_after(f, cut) != before)
@@ -135,7 +135,7 @@ static void test_between_commands(void **state)
     struct fixture *f = start();
     uint64_t before = fixture_digest(f);
     expect(f, ":1\r\n", "DEL", "s1");
-    uint64_t first = units(f), middle = fixture_digest(f);
+    uint64_t first = records(f), middle = fixture_digest(f);
     expect(f, ":1\r\n", "DEL", "s2");
     assert_true(digest_after(f, first - 1) == before);
     assert_true(digest_after(f, first) == middle);
@@ -152,12 +152,12 @@ static void test_expired_on_the_way(void **state)
     expect(f, ":1\r\n", "PEXPIRE", "t2", "10");
     expect(f, ":1\r\n", "PEXPIRE", "s1", "10");
     fixture_advance(f, 10);
-    uint64_t first = units(f);
+    uint64_t first = records(f);
     expect(f, ":300\r\n", "SUNIONSTORE", "s1", "t1", "t2");
     uint64_t expired = digest_after(f, first + 2);
-    for (uint64_t cut = first + 2; cut < units(f); cut++)
+    for (uint64_t cut = first + 2; cut < records(f); cut++)
         assert_true(digest_after(f, cut) == expired);
-    assert_true(digest_after(f, units(f)) == fixture_digest(f));
+    assert_true(digest_after(f, records(f)) == fixture_digest(f));
     fixture_upkeep(f);
     fixture_free(f);
 }
@@ -171,7 +171,7 @@ static void run_in_tx(struct fixture *f, uint64_t txid, uint64_t mask)
     expect(f, "+OK\r\n", "MSET", "n1", "x", "n2", "y");
     expect(f, "+OK\r\n", "SET", "n1", "z");
     shard_tx_end(&f->shard);
-    journal_pass(f->shard.journal, 0);
+    journal_end_iteration(f->shard.journal, 0);
 }
 
 static void test_tx_is_one_group(void **state)
@@ -179,9 +179,9 @@ static void test_tx_is_one_group(void **state)
     (void)state;
     for (uint64_t txid = 0; txid < 2; txid++) {
         struct fixture *f = start();
-        uint64_t first = units(f), before = fixture_digest(f);
+        uint64_t first = records(f), before = fixture_digest(f);
         run_in_tx(f, txid * 77, txid * 1);
-        uint64_t last = units(f);
+        uint64_t last = records(f);
         assert_int_equal(last - first, 6);
         for (uint64_t cut = first; cut < last; cut++)
             assert_true(digest_after(f, cut) == before);
@@ -203,20 +203,20 @@ static void test_tx_without_change(void **state)
 {
     (void)state;
     struct fixture *f = start();
-    uint64_t first = units(f), before = fixture_digest(f);
+    uint64_t first = records(f), before = fixture_digest(f);
     shard_tx_begin(&f->shard, 77, 3);
     expect(f, ":0\r\n", "DEL", "nothing");
     shard_tx_end(&f->shard);
-    assert_int_equal(units(f), first + 1);
+    assert_int_equal(records(f), first + 1);
     struct journal_head head = journal_memory_head(f->set, first);
     assert_int_equal(head.opcode, OP_TX);
     assert_int_equal(head.txid, 77);
     assert_int_equal(head.shards_mask, 3);
-    journal_pass(f->shard.journal, 0);
+    journal_end_iteration(f->shard.journal, 0);
     shard_tx_begin(&f->shard, 0, 0);
     expect(f, "$1\r\n1\r\n", "GET", "s1");
     shard_tx_end(&f->shard);
-    assert_int_equal(units(f), first + 1);
+    assert_int_equal(records(f), first + 1);
     for (uint32_t shards = 1; shards <= 3; shards++)
         assert_true(fixture_replay_digest(f, shards) == before);
     fixture_free(f);

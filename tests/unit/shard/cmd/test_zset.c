@@ -409,7 +409,7 @@ static uint32_t lines_in(const char *text)
     return n;
 }
 
-/* Many at once: several units in one group, integers among the members copied out of their packed form. */
+/* Many at once: several WAL records in one group, integers among the members copied out of their packed form. */
 static void test_pop_many(void **state)
 {
     (void)state;

@@ -99,14 +99,14 @@ static void test_verdicts(void **state)
             struct watches ws = {.count = 0};
             enum watch_verdict verdict = cases[i].verdict;
             struct db_key key = key_of(0, "a");
-            watch_judge_watcher(&ws, 1, judge, &verdict);
+            watch_check_watcher(&ws, 1, judge, &verdict);
             assert_true(watch_add(&ws, 1, &key, cases[i].expired));
             add(&ws, 2, 0, "b");
             if (by_db)
-                watch_judge_db(&ws, 0, judge, &verdict);
+                watch_check_db(&ws, 0, judge, &verdict);
             else
-                watch_judge_watcher(&ws, 1, judge, &verdict);
-            watch_judge_db(&ws, 1, judge, &verdict); /* not this database */
+                watch_check_watcher(&ws, 1, judge, &verdict);
+            watch_check_db(&ws, 1, judge, &verdict); /* not this database */
             watch_touch(&ws, &key, false);
             assert_int_equal(watch_drop(&ws, 1), cases[i].after_removal);
             assert_false(watch_drop(&ws, 2));

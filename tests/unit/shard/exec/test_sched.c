@@ -299,7 +299,7 @@ static void test_who_serves_takes_back_what_has_not_begun(void **state)
 #define ALL (KEYS + 2)
 #define LIVE_MAX 64u
 
-struct intent {
+struct key_lock {
     uint32_t key;
     uint8_t mode;
     bool ok; /* granted */
@@ -307,7 +307,7 @@ struct intent {
 struct known {
     struct sched_entry e; /* first */
     uint32_t count;
-    struct intent intents[KEYS + 3];
+    struct key_lock key_locks[KEYS + 3];
     uint64_t ticket, arrival;
     bool lone, serves, begun, was_ok;
 };
@@ -334,17 +334,17 @@ static bool conflict(uint8_t a, uint8_t b)
     return reads && (a == SCHED_WRITE || b == SCHED_WRITE || a == SCHED_SERVE || b == SCHED_SERVE);
 }
 
-static struct intent *on(struct known *k, uint32_t key)
+static struct key_lock *on(struct known *k, uint32_t key)
 {
     for (uint32_t i = 0; i < k->count; i++)
-        if (k->intents[i].key == key) return &k->intents[i];
+        if (k->key_locks[i].key == key) return &k->key_locks[i];
     return NULL;
 }
 
 static bool granted(const struct known *k)
 {
     for (uint32_t i = 0; i < k->count; i++)
-        if (!k->intents[i].ok) return false;
+        if (!k->key_locks[i].ok) return false;
     return true;
 }
 
@@ -365,7 +365,7 @@ static bool makes_way(struct model *m, struct known *k, uint32_t key)
     bool free = true;
     for (uint32_t i = 0; i < m->count; i++) {
         struct known *other = m->live[i];
-        struct intent *theirs = on(other, key);
+        struct key_lock *theirs = on(other, key);
         if (other == k || theirs == NULL || !theirs->ok) continue;
         if (!conflict(theirs->mode, on(k, key)->mode)) continue;
         if (is_before(k, other) && !is_firm(other)) {
@@ -382,7 +382,7 @@ static struct known *next_of(const struct model *m, uint32_t key)
 {
     struct known *next = NULL;
     for (uint32_t i = 0; i < m->count; i++) {
-        const struct intent *it = on(m->live[i], key);
+        const struct key_lock *it = on(m->live[i], key);
         if (it == NULL || it->ok) continue;
         if (next == NULL || is_before(m->live[i], next)) next = m->live[i];
     }
@@ -390,10 +390,10 @@ static struct known *next_of(const struct model *m, uint32_t key)
 }
 
 /* Would it be granted behind all others? */
-static bool is_free(const struct model *m, const struct intent *it)
+static bool is_free(const struct model *m, const struct key_lock *it)
 {
     for (uint32_t i = 0; i < m->count; i++) {
-        const struct intent *theirs = on(m->live[i], it->key);
+        const struct key_lock *theirs = on(m->live[i], it->key);
         if (theirs != NULL && (!theirs->ok || conflict(theirs->mode, it->mode))) return false;
     }
     return true;
@@ -403,7 +403,7 @@ static bool is_free(const struct model *m, const struct intent *it)
 static void push(struct model *m, struct known *k)
 {
     for (uint32_t i = 0; i < k->count; i++) {
-        struct intent *mine = &k->intents[i];
+        struct key_lock *mine = &k->key_locks[i];
         const struct known *first = next_of(m, mine->key);
         mine->ok = first == NULL || is_before(k, first);
         if (mine->ok) mine->ok = makes_way(m, k, mine->key);
@@ -430,10 +430,10 @@ static void settle(struct model *m)
 static void check_key(struct model *m, uint32_t key)
 {
     for (uint32_t i = 0; i < m->count; i++) {
-        const struct intent *mine = on(m->live[i], key);
+        const struct key_lock *mine = on(m->live[i], key);
         bool waits_rightly = false;
         for (uint32_t j = 0; j < m->count && mine != NULL; j++) {
-            const struct intent *theirs = on(m->live[j], key);
+            const struct key_lock *theirs = on(m->live[j], key);
             if (j == i || theirs == NULL) continue;
             if (mine->ok && theirs->ok) assert_false(conflict(mine->mode, theirs->mode));
             waits_rightly |= is_before(m->live[j], m->live[i]) || is_firm(m->live[j]);
@@ -455,7 +455,7 @@ static void check_all(struct model *m)
         struct known *k = m->live[i];
         uint32_t waits = 0;
         for (uint32_t n = 0; n < k->count; n++)
-            waits += !k->intents[n].ok;
+            waits += !k->key_locks[n].ok;
         assert_int_equal(k->e.waits, waits);
         if (waits > 0) k->was_ok = false; /* taken back */
         assert_int_equal(k->was_ok, waits == 0);
@@ -475,16 +475,17 @@ static void draw(struct model *m, struct known *k, uint8_t *mode_out, uint64_t *
     uint32_t count = mode >= SCHED_ALL_READ ? 0 : (uint32_t)rng_below(&m->rng, 4);
     uint8_t kind = mode == SCHED_WRITE ? SCHED_ALL_WRITE : SCHED_ALL_READ;
     k->count = 0;
-    k->intents[k->count++] = (struct intent){.key = ALL, .mode = mode};
+    k->key_locks[k->count++] = (struct key_lock){.key = ALL, .mode = mode};
     for (uint32_t i = 0; i < count; i++) {
         uint32_t key = (uint32_t)rng_below(&m->rng, KEYS);
         keys_out[i] = fingerprint(key);
-        if (on(k, key) == NULL) k->intents[k->count++] = (struct intent){.key = key, .mode = kind};
+        if (on(k, key) == NULL)
+            k->key_locks[k->count++] = (struct key_lock){.key = key, .mode = kind};
     }
     *order_out = 0;
     if (k->lone && rng_below(&m->rng, 2) == 0) {
         uint32_t key = KEYS + (uint32_t)rng_below(&m->rng, 2);
-        k->intents[k->count++] = (struct intent){.key = key, .mode = SCHED_ALL_WRITE};
+        k->key_locks[k->count++] = (struct key_lock){.key = key, .mode = SCHED_ALL_WRITE};
         *order_out = fingerprint(key);
     }
     *mode_out = mode;
@@ -512,9 +513,9 @@ static bool arrive_lone(struct model *m, struct known *k, uint8_t mode, const ui
     bool free = true;
     k->ticket = 1;
     for (uint32_t i = 0; i < k->count; i++) {
-        if (is_free(m, &k->intents[i])) continue;
+        if (is_free(m, &k->key_locks[i])) continue;
         free = false;
-        uint64_t newest = m->newest[k->intents[i].key];
+        uint64_t newest = m->newest[k->key_locks[i].key];
         if (newest > k->ticket) k->ticket = newest;
     }
     assert_int_equal(sched_must_wait(&m->s, mode, keys, count, order), !free);
@@ -571,8 +572,8 @@ static void serve(struct model *m)
     struct known *k = test_calloc(1, sizeof *k);
     uint32_t key = (uint32_t)rng_below(&m->rng, KEYS);
     *k = (struct known){.lone = true, .serves = true};
-    k->intents[k->count++] = (struct intent){.key = ALL, .mode = SCHED_WRITE};
-    k->intents[k->count++] = (struct intent){.key = key, .mode = SCHED_SERVE};
+    k->key_locks[k->count++] = (struct key_lock){.key = ALL, .mode = SCHED_WRITE};
+    k->key_locks[k->count++] = (struct key_lock){.key = key, .mode = SCHED_SERVE};
     enum sched_verdict v = sched_serve(&m->s, &k->e, fingerprint(key));
     add(m, k);
     assert_int_equal(v, k->was_ok ? SCHED_GRANTED : SCHED_WAITS);

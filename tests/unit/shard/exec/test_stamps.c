@@ -193,7 +193,7 @@ static void test_the_low_half_comes_to_its_end(void **state)
     assert_false(changed(after, key(2)));
 }
 
-static void test_intents_that_write_stamp_their_keys(void **state)
+static void test_key_locks_that_write_stamp_their_keys(void **state)
 {
     (void)state;
     static const enum sched_mode modes[] = {SCHED_READ, SCHED_WRITE};
@@ -227,7 +227,7 @@ static void test_intents_that_write_stamp_their_keys(void **state)
     assert_int_equal(mem_live_bytes(MEM_EXEC), 0);
 }
 
-static void test_intents_on_all_keys_stamp_them_if_they_write(void **state)
+static void test_key_locks_on_all_keys_stamp_them_if_they_write(void **state)
 {
     (void)state;
     struct sched s;
@@ -274,7 +274,7 @@ static void test_planted_mistakes(void **state)
     struct sched_entry e;
     sched_init(&s);
     s.stamps = &stamps;
-    plant(PLANT_INTENT_UNSTAMPED);
+    plant(PLANT_LOCK_UNSTAMPED);
     uint64_t since = stamps_begin(&stamps);
     assert_int_equal(sched_arrive(&s, &e, 1, SCHED_WRITE, keys, 1, 0), SCHED_GRANTED);
     assert_false(changed(since, key(1)));
@@ -334,8 +334,8 @@ int main(void)
         cmocka_unit_test_setup(test_rest_lets_running_readers_fail, reset),
         cmocka_unit_test_setup(test_no_change_is_missed, reset),
         cmocka_unit_test_setup(test_the_low_half_comes_to_its_end, reset),
-        cmocka_unit_test_setup(test_intents_that_write_stamp_their_keys, reset),
-        cmocka_unit_test_setup(test_intents_on_all_keys_stamp_them_if_they_write, reset),
+        cmocka_unit_test_setup(test_key_locks_that_write_stamp_their_keys, reset),
+        cmocka_unit_test_setup(test_key_locks_on_all_keys_stamp_them_if_they_write, reset),
         cmocka_unit_test_setup(test_lone_ones_that_wait_stamp_nothing, reset),
         cmocka_unit_test_setup(test_planted_mistakes, reset),
         cmocka_unit_test_setup(test_another_thread_sees_what_it_was_told_of, reset),

@@ -53,22 +53,22 @@ static void start(struct jworld *w, uint32_t logs, enum journal_fsync fsync)
 static void pass(struct jworld *w, uint32_t log, int64_t ms)
 {
     struct journal *j = w->log[log].j;
-    journal_pass(j, T0 + ms * 1000);
+    journal_end_iteration(j, T0 + ms * 1000);
     while (journal_durable_lsn(j) != journal_lsn(j)) {
         (void)io_turn(w->io, 100000);
         timer_advance(w->timers, clock_mono_ns(io_sim_clock(w->sim)) / 1000000);
     }
 }
 
-static void unit(struct jworld *w, uint32_t log, struct journal_head head, const char *a,
-                 const char *b)
+static void record(struct jworld *w, uint32_t log, struct journal_head head, const char *a,
+                   const char *b)
 {
     struct bytes args[2] = {bytes_of(a == NULL ? "" : a), bytes_of(b == NULL ? "" : b)};
     uint32_t argc = b != NULL ? 2 : a != NULL;
     journal_append(w->log[log].j, &head, args, argc);
 }
 
-static void long_unit(struct jworld *w, uint32_t log, uint16_t slot, uint32_t bytes)
+static void long_record(struct jworld *w, uint32_t log, uint16_t slot, uint32_t bytes)
 {
     uint8_t *value = mem_alloc(MEM_TEST, bytes);
     for (uint32_t i = 0; i < bytes; i++)
@@ -85,68 +85,68 @@ static void write_basic(struct jworld *w)
 {
     w->segment_bytes = 3 * BLOCK_BYTES;
     start(w, 2, JOURNAL_ALWAYS);
-    unit(w, 0, (struct journal_head){.opcode = 1, .slot = 0}, "key", "value");
-    unit(w, 0, (struct journal_head){.opcode = 127, .slot = 31}, "", NULL);
-    unit(w, 0, (struct journal_head){.opcode = 128, .slot = 16320, .db = 255}, "db", "x");
-    unit(w, 1, (struct journal_head){.opcode = UINT32_MAX, .slot = 16383}, NULL, NULL);
+    record(w, 0, (struct journal_head){.opcode = 1, .slot = 0}, "key", "value");
+    record(w, 0, (struct journal_head){.opcode = 127, .slot = 31}, "", NULL);
+    record(w, 0, (struct journal_head){.opcode = 128, .slot = 16320, .db = 255}, "db", "x");
+    record(w, 1, (struct journal_head){.opcode = UINT32_MAX, .slot = 16383}, NULL, NULL);
     pass(w, 0, 0);
     pass(w, 1, 1);
     journal_group_begin(w->log[0].j);
-    unit(w, 0, (struct journal_head){.opcode = 2, .slot = 1, .engine = 3}, "engine", "unit");
-    unit(w, 0, (struct journal_head){.opcode = 3, .slot = 2, .engine = 7, .db = 9}, "both", NULL);
+    record(w, 0, (struct journal_head){.opcode = 2, .slot = 1, .engine = 3}, "engine", "unit");
+    record(w, 0, (struct journal_head){.opcode = 3, .slot = 2, .engine = 7, .db = 9}, "both", NULL);
     journal_group_end(w->log[0].j);
-    unit(w, 1, (struct journal_head){.opcode = 4, .slot = JOURNAL_SLOT_ALL}, NULL, NULL);
+    record(w, 1, (struct journal_head){.opcode = 4, .slot = JOURNAL_SLOT_ALL}, NULL, NULL);
     pass(w, 0, 2);
     pass(w, 1, 2);
-    long_unit(w, 0, 3, 3000);
+    long_record(w, 0, 3, 3000);
     pass(w, 0, 3);
-    long_unit(w, 0, 4, 9000);
+    long_record(w, 0, 4, 9000);
     pass(w, 0, 4);
     struct journal_head tx = {.opcode = 5, .slot = 5, .txid = 0x0102030405060708, .shards_mask = 3};
-    unit(w, 0, tx, "part", "0");
+    record(w, 0, tx, "part", "0");
     tx.slot = 32;
-    unit(w, 1, tx, "part", "1");
+    record(w, 1, tx, "part", "1");
     pass(w, 0, 5);
     pass(w, 1, 5);
     jworld_close(w, true);
     start(w, 2, JOURNAL_EVERYSEC);
-    unit(w, 0, (struct journal_head){.opcode = 6, .slot = 6}, "after", "clean stop");
-    unit(w, 1, (struct journal_head){.opcode = 6, .slot = 33}, "after", "clean stop");
+    record(w, 0, (struct journal_head){.opcode = 6, .slot = 6}, "after", "clean stop");
+    record(w, 1, (struct journal_head){.opcode = 6, .slot = 33}, "after", "clean stop");
     pass(w, 0, 6);
     pass(w, 1, 4); /* a clock that went back: hlc does not */
-    unit(w, 0, (struct journal_head){.opcode = 6, .slot = 7}, "kept",
-         "in the frame of the dropped");
+    record(w, 0, (struct journal_head){.opcode = 6, .slot = 7}, "kept",
+           "in the frame of the dropped");
     journal_group_begin(w->log[0].j);
-    unit(w, 0, (struct journal_head){.opcode = 7, .slot = 7}, "dropped", "with the group");
+    record(w, 0, (struct journal_head){.opcode = 7, .slot = 7}, "dropped", "with the group");
     tx = (struct journal_head){.opcode = 8, .slot = 8, .txid = UINT64_MAX, .shards_mask = 3};
-    unit(w, 0, tx, "dropped", "log 1 has no part");
+    record(w, 0, tx, "dropped", "log 1 has no part");
     journal_group_end(w->log[0].j);
-    unit(w, 0, (struct journal_head){.opcode = 9, .slot = 9}, "dropped", "it follows");
+    record(w, 0, (struct journal_head){.opcode = 9, .slot = 9}, "dropped", "it follows");
     pass(w, 0, 7);
     jworld_close(w, false);
     start(w, 1, JOURNAL_EVERYSEC);
     for (uint32_t i = 0; i < 40; i++) {
-        unit(w, 0, (struct journal_head){.opcode = 10, .slot = (uint16_t)(i * 400)}, "second",
-             "generation");
+        record(w, 0, (struct journal_head){.opcode = 10, .slot = (uint16_t)(i * 400)}, "second",
+               "generation");
         if (i % 8 == 7) pass(w, 0, 10 + i);
     }
     jworld_close(w, false);
 }
 
-/* A unit over more than one frame, and a group that overflows its frame. */
+/* A WAL record over more than one frame, and a group that overflows its frame. */
 static void write_chain(struct jworld *w)
 {
     w->segment_bytes = 1u << 20;
     start(w, 1, JOURNAL_EVERYSEC);
-    unit(w, 0, (struct journal_head){.opcode = 1, .slot = 1}, "before", NULL);
-    long_unit(w, 0, 2, 1100000);
-    unit(w, 0, (struct journal_head){.opcode = 1, .slot = 3}, "between", NULL);
+    record(w, 0, (struct journal_head){.opcode = 1, .slot = 1}, "before", NULL);
+    long_record(w, 0, 2, 1100000);
+    record(w, 0, (struct journal_head){.opcode = 1, .slot = 3}, "between", NULL);
     journal_group_begin(w->log[0].j);
-    long_unit(w, 0, 4, 600000);
-    long_unit(w, 0, 5, 600000);
-    unit(w, 0, (struct journal_head){.opcode = 1, .slot = 6}, "last of", "the group");
+    long_record(w, 0, 4, 600000);
+    long_record(w, 0, 5, 600000);
+    record(w, 0, (struct journal_head){.opcode = 1, .slot = 6}, "last of", "the group");
     journal_group_end(w->log[0].j);
-    unit(w, 0, (struct journal_head){.opcode = 1, .slot = 7}, "after", NULL);
+    record(w, 0, (struct journal_head){.opcode = 1, .slot = 7}, "after", NULL);
     pass(w, 0, 1);
     jworld_close(w, true);
 }
@@ -176,19 +176,19 @@ static void write_checkpoint(struct jworld *w)
     w->segment_bytes = 3 * BLOCK_BYTES;
     start(w, 2, JOURNAL_EVERYSEC);
     for (uint32_t i = 0; i < 4; i++) {
-        long_unit(w, 0, 1, 5000);
-        unit(w, 1, (struct journal_head){.opcode = 1, .slot = 33}, "before", "the checkpoint");
+        long_record(w, 0, 1, 5000);
+        record(w, 1, (struct journal_head){.opcode = 1, .slot = 33}, "before", "the checkpoint");
         pass(w, 0, i);
         pass(w, 1, i);
     }
     checkpoint(w);
-    unit(w, 0, (struct journal_head){.opcode = 2, .slot = 2}, "after", "the checkpoint");
-    unit(w, 1, (struct journal_head){.opcode = 2, .slot = 34}, "after", "the checkpoint");
+    record(w, 0, (struct journal_head){.opcode = 2, .slot = 2}, "after", "the checkpoint");
+    record(w, 1, (struct journal_head){.opcode = 2, .slot = 34}, "after", "the checkpoint");
     pass(w, 0, 9);
     pass(w, 1, 9);
     jworld_close(w, false);
     start(w, 1, JOURNAL_EVERYSEC);
-    unit(w, 0, (struct journal_head){.opcode = 3, .slot = 3}, "next", "generation");
+    record(w, 0, (struct journal_head){.opcode = 3, .slot = 3}, "next", "generation");
     pass(w, 0, 10);
     jworld_close(w, true);
 }
@@ -299,9 +299,9 @@ void jfix_expected(const char *name, struct buf *out)
     read_real(path, out);
 }
 
-/* ---- units as text */
+/* ---- WAL records as text */
 
-static bool add_line(void *ctx, const struct journal_unit *u)
+static bool add_line(void *ctx, const struct journal_record *u)
 {
     struct buf *out = ctx;
     buf_addf(out,
@@ -319,7 +319,7 @@ static bool add_line(void *ctx, const struct journal_unit *u)
     return true;
 }
 
-void jfix_units(struct jworld *w, struct buf *out)
+void jfix_records(struct jworld *w, struct buf *out)
 {
     out->len = 0;
     assert_int_equal(journal_set_replay(w->set, w->io,
@@ -340,7 +340,7 @@ enum rc jfix_recover(struct jworld *w, struct buf *out)
         w->set = NULL;
         return rc;
     }
-    jfix_units(w, out);
+    jfix_records(w, out);
     journal_set_close(w->set);
     w->set = NULL;
     return RC_OK;

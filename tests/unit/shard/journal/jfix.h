@@ -21,10 +21,10 @@ void jfix_each_file(struct jworld *w,
 void jfix_write_file(struct jworld *w, const char *name, struct bytes bytes);
 /* Files of the tree into the machine. */
 void jfix_load(struct jworld *w, const char *name);
-/* "units.txt" of the tree. */
+/* "WAL records.txt" of the tree. */
 void jfix_expected(const char *name, struct buf *out);
-/* What the open set replays, one line per unit. */
-void jfix_units(struct jworld *w, struct buf *out);
+/* What the open set replays, one line per WAL record. */
+void jfix_records(struct jworld *w, struct buf *out);
 /* Opens the set; on RC_OK replays into out and closes it. */
 enum rc jfix_recover(struct jworld *w, struct buf *out);
 

@@ -15,7 +15,8 @@ void jmodel_free(struct jmodel *m)
 {
     for (uint32_t r = 0; r < m->count; r++)
         for (uint32_t l = 0; l < JLIB_LOGS_MAX; l++)
-            mem_free(MEM_TEST, m->run[r].log[l].unit, m->run[r].log[l].cap * sizeof(struct junit));
+            mem_free(MEM_TEST, m->run[r].log[l].record,
+                     m->run[r].log[l].cap * sizeof(struct junit));
     mem_free(MEM_TEST, m->run, m->cap * sizeof *m->run);
     *m = (struct jmodel){0};
 }
@@ -28,8 +29,8 @@ struct jmodel jmodel_copy(const struct jmodel *m)
         for (uint32_t l = 0; l < JLIB_LOGS_MAX; l++) {
             const struct jlog *from = &m->run[r].log[l];
             if (from->count == 0) continue;
-            run->log[l].unit = mem_alloc(MEM_TEST, from->count * sizeof *from->unit);
-            memcpy(run->log[l].unit, from->unit, from->count * sizeof *from->unit);
+            run->log[l].record = mem_alloc(MEM_TEST, from->count * sizeof *from->record);
+            memcpy(run->log[l].record, from->record, from->count * sizeof *from->record);
             run->log[l].count = run->log[l].cap = from->count;
         }
     }
@@ -64,7 +65,7 @@ __attribute__((no_sanitize("address", "undefined"))) static void fill_from(uint6
     }
 }
 
-/* Bytes of a unit: who it is, and as many more as asked, all from its name. */
+/* Bytes of a WAL record: who it is, and as many more as asked, all from its name. */
 void jlib_args(uint32_t run, uint32_t log, uint32_t number, uint32_t bytes, struct buf *out)
 {
     uint32_t who[3] = {run, log, number};
@@ -76,7 +77,7 @@ void jlib_args(uint32_t run, uint32_t log, uint32_t number, uint32_t bytes, stru
     out->len += bytes;
 }
 
-bool jlib_count(void *ctx, const struct journal_unit *u)
+bool jlib_count(void *ctx, const struct journal_record *u)
 {
     *(uint64_t *)ctx += u->argc > 0;
     return true;
@@ -108,10 +109,11 @@ void jmodel_append(struct jmodel *m, struct jworld *w, uint32_t log, uint32_t by
                                       .shards_mask = mask};
     if (l->count == l->cap) {
         uint32_t cap = l->cap == 0 ? 64 : l->cap * 2;
-        l->unit = mem_resize(MEM_TEST, l->unit, l->cap * sizeof *l->unit, cap * sizeof *l->unit);
+        l->record =
+            mem_resize(MEM_TEST, l->record, l->cap * sizeof *l->record, cap * sizeof *l->record);
         l->cap = cap;
     }
-    struct junit *u = &l->unit[l->count++];
+    struct junit *u = &l->record[l->count++];
     u->begin = journal_lsn(w->log[log].j);
     journal_append(w->log[log].j, &head, args, 2);
     u->end = journal_lsn(w->log[log].j);
@@ -126,8 +128,8 @@ void jmodel_append(struct jmodel *m, struct jworld *w, uint32_t log, uint32_t by
 void jmodel_passed(struct jmodel *m, uint32_t log, int64_t now_us)
 {
     struct jlog *l = &m->run[m->count - 1].log[log];
-    for (uint32_t i = l->count; i > 0 && l->unit[i - 1].at_us == INT64_MAX; i--)
-        l->unit[i - 1].at_us = now_us;
+    for (uint32_t i = l->count; i > 0 && l->record[i - 1].at_us == INT64_MAX; i--)
+        l->record[i - 1].at_us = now_us;
 }
 
 /* ---- reading back */
@@ -139,7 +141,7 @@ void jreading_init(struct jreading *r, const struct jmodel *m, uint32_t runs)
     buf_init(&r->text, MEM_TEST);
 }
 
-bool jfound_unit(void *ctx, const struct journal_unit *u)
+bool jfound_record(void *ctx, const struct journal_record *u)
 {
     struct jreading *r = ctx;
     uint32_t who[3];
@@ -154,7 +156,7 @@ bool jfound_unit(void *ctx, const struct journal_unit *u)
     uint32_t *count = &r->f.count[who[0] * JLIB_LOGS_MAX + who[1]];
     assert_int_equal(who[2], *count); /* in order, none twice, none left out */
     assert_true(*count < run->log[who[1]].count);
-    const struct junit *want = &run->log[who[1]].unit[*count];
+    const struct junit *want = &run->log[who[1]].record[*count];
     jlib_args(who[0], who[1], who[2], want->bytes, &r->text);
     assert_int_equal(u->args[1].len, want->bytes);
     assert_true(bytes_equal(u->args[1], bytes_view(r->text.data + sizeof who, want->bytes)));
@@ -164,7 +166,7 @@ bool jfound_unit(void *ctx, const struct journal_unit *u)
     assert_int_equal(u->engine, who[2] % 5 == 4);
     assert_int_equal(u->txid, want->txid);
     ++*count;
-    r->f.units++;
+    r->f.records++;
     return true;
 }
 
@@ -174,7 +176,7 @@ struct jfound jfound_read(struct jworld *w, const struct jmodel *m)
     jreading_init(&r, m, m->count);
     enum rc rc = journal_set_replay(
         w->set, w->io,
-        &(struct journal_replay_opts){.shard = 0, .shards = 1, .apply = jfound_unit, .ctx = &r},
+        &(struct journal_replay_opts){.shard = 0, .shards = 1, .apply = jfound_record, .ctx = &r},
         &w->why);
     if (rc != RC_OK)
         fail_msg("replay: %s: %.*s", rc_text(rc), (int)w->why.len, (const char *)w->why.data);
@@ -318,7 +320,7 @@ void jworld_turn(struct jworld *w, int64_t wait_us)
     if (timer_ms < (uint64_t)wait_us / 1000) wait_us = (int64_t)timer_ms * 1000;
     (void)io_turn(w->io, wait_us);
     for (uint32_t l = 0; l < w->logs; l++)
-        journal_pass(w->log[l].j, clock_wall_us(clock));
+        journal_end_iteration(w->log[l].j, clock_wall_us(clock));
     timer_advance(w->timers, clock_mono_ns(clock) / 1000000);
 }
 

@@ -12,7 +12,7 @@
 #define JLIB_LOGS_MAX 4u
 #define JLIB_DIR "/data"
 
-/* One appended unit. Its arguments follow from run, log and number. */
+/* One appended WAL record. Its arguments follow from run, log and number. */
 struct junit {
     uint64_t begin,
         end; /* LSN around it; begin is where its frame's or its own bytes start at the earliest */
@@ -22,7 +22,7 @@ struct junit {
     bool joined;
 };
 struct jlog {
-    struct junit *unit;
+    struct junit *record;
     uint32_t count, cap;
 };
 /* From one opening to the next. */
@@ -75,27 +75,27 @@ void jworld_turn(struct jworld *w, int64_t wait_us);
 /* Turns until everything appended is durable (or us have passed). */
 bool jworld_settle(struct jworld *w, uint64_t us);
 
-/* Appends unit number log.count to the newest run of the model. */
+/* Appends WAL record number log.count to the newest run of the model. */
 void jmodel_append(struct jmodel *m, struct jworld *w, uint32_t log, uint32_t bytes, uint64_t txid,
                    uint64_t mask, bool joined);
 /* Notes that the pass of this log has ended. */
 void jmodel_passed(struct jmodel *m, uint32_t log, int64_t now_us);
 
-/* What a recovered set holds, per run and log of the model: how many units, in order, each as it was
+/* What a recovered set holds, per run and log of the model: how many WAL records, in order, each as it was
  * appended. Fails the test if anything else comes. */
 struct jfound {
     uint32_t *count; /* [run * JLIB_LOGS_MAX + log] */
     uint32_t runs;
-    uint64_t units;
+    uint64_t records;
 };
-struct jreading { /* ctx of jfound_unit() */
+struct jreading { /* ctx of jfound_record() */
     const struct jmodel *m;
     struct jfound f;
     struct buf text;
 };
 void jreading_init(struct jreading *r, const struct jmodel *m, uint32_t runs);
-bool jfound_unit(void *ctx,
-                 const struct journal_unit *u); /* the next of its log, or the test fails */
+bool jfound_record(void *ctx,
+                   const struct journal_record *u); /* the next of its log, or the test fails */
 struct jfound jfound_read(struct jworld *w, const struct jmodel *m);
 void jfound_free(struct jfound *f);
 static inline uint32_t jfound_at(const struct jfound *f, uint32_t run, uint32_t log)
@@ -104,7 +104,7 @@ static inline uint32_t jfound_at(const struct jfound *f, uint32_t run, uint32_t 
 }
 
 /* An apply that only counts; ctx: uint64_t. */
-bool jlib_count(void *ctx, const struct journal_unit *u);
+bool jlib_count(void *ctx, const struct journal_record *u);
 void jlib_args(uint32_t run, uint32_t log, uint32_t number, uint32_t bytes, struct buf *out);
 uint16_t jlib_slot(struct rng *r, uint32_t log, uint32_t logs);
 

@@ -84,7 +84,7 @@ static void add_pair(struct campaign *c)
 
 /* ---- reading back */
 
-static bool take(void *ctx, const struct journal_unit *u)
+static bool take(void *ctx, const struct journal_record *u)
 {
     struct counters *got = ctx;
     uint32_t number, counter = u->slot / SLOT_BLOCK;
@@ -123,7 +123,7 @@ static void recover(struct campaign *c)
 static void begin_checkpoint(struct campaign *c)
 {
     for (uint32_t l = 0; l < c->w.logs; l++)
-        journal_pass(c->w.log[l].j, clock_wall_us(io_sim_clock(c->w.sim)));
+        journal_end_iteration(c->w.log[l].j, clock_wall_us(io_sim_clock(c->w.sim)));
     assert_int_equal(journal_checkpoint_begin(c->w.set, &c->cp), RC_OK);
     for (uint32_t l = 0; l < c->w.logs; l++)
         c->k[l] = journal_checkpoint_log(c->cp, c->w.log[l].j, c->w.io, c->w.timers);
@@ -298,7 +298,7 @@ static void checkpoint_of_nothing(struct jworld *w)
 {
     struct journal_checkpoint *cp;
     struct journal_checkpoint_stats stats;
-    journal_pass(w->log[0].j, 1);
+    journal_end_iteration(w->log[0].j, 1);
     assert_int_equal(journal_checkpoint_begin(w->set, &cp), RC_OK);
     struct journal *k = journal_checkpoint_log(cp, w->log[0].j, w->io, w->timers);
     while (journal_checkpoint_close(cp, k, false) == RC_AGAIN)
@@ -306,11 +306,11 @@ static void checkpoint_of_nothing(struct jworld *w)
     assert_int_equal(journal_checkpoint_commit(cp, w->io, &stats, &w->why), RC_OK);
 }
 
-static void append_some(struct jworld *w, uint32_t units)
+static void append_some(struct jworld *w, uint32_t records)
 {
     static const uint8_t value[3000];
     const struct bytes arg = bytes_view(value, sizeof value);
-    for (; units > 0; units--) {
+    for (; records > 0; records--) {
         journal_append(w->log[0].j, &(struct journal_head){.opcode = 1}, &arg, 1);
         jworld_turn(w, 1000);
     }

@@ -39,7 +39,7 @@ struct campaign {
     uint64_t txid;
     uint64_t seed;
     uint32_t crashes, crashes_max;
-    uint64_t units_checked, dropped;
+    uint64_t records_checked, dropped;
 };
 
 static uint64_t below(struct campaign *c, uint64_t bound)
@@ -49,17 +49,17 @@ static uint64_t below(struct campaign *c, uint64_t bound)
 
 /* ---- what must be there */
 
-static uint32_t group_start(const struct jlog *l, uint32_t unit)
+static uint32_t group_start(const struct jlog *l, uint32_t record)
 {
-    while (l->unit[unit].joined)
-        unit--;
-    return unit;
+    while (l->record[record].joined)
+        record--;
+    return record;
 }
 
 static bool has_part(const struct jlog *l, uint32_t count, uint64_t txid)
 {
     for (uint32_t i = 0; i < count; i++)
-        if (l->unit[i].txid == txid) return true;
+        if (l->record[i].txid == txid) return true;
     return false;
 }
 
@@ -70,7 +70,7 @@ static void lower_to_cut(const struct jrun *run, uint32_t *count)
         changed = false;
         for (uint32_t l = 0; l < run->logs; l++) {
             for (uint32_t i = 0; i < count[l]; i++) {
-                const struct junit *u = &run->log[l].unit[i];
+                const struct junit *u = &run->log[l].record[i];
                 bool whole = true;
                 for (uint32_t o = 0; o < run->logs && u->txid != 0; o++)
                     if (u->mask >> o & 1)
@@ -90,7 +90,7 @@ static void promised(struct campaign *c, uint32_t *count)
     for (uint32_t l = 0; l < run->logs; l++) {
         count[l] = 0;
         for (uint32_t i = 0; i < run->log[l].count; i++) {
-            const struct junit *u = &run->log[l].unit[i];
+            const struct junit *u = &run->log[l].record[i];
             /* A backlog over many segments waits for each to be prepared, written and synced. */
             uint64_t segments =
                 u->end <= c->w.log[l].durable
@@ -114,7 +114,7 @@ static void check_prefix(const struct jrun *run, const uint32_t *found)
     lower_to_cut(run, cut);
     for (uint32_t l = 0; l < run->logs; l++) {
         assert_int_equal(cut[l], found[l]); /* no half transaction */
-        bool splits = found[l] < run->log[l].count && run->log[l].unit[found[l]].joined;
+        bool splits = found[l] < run->log[l].count && run->log[l].record[found[l]].joined;
         assert_false(splits);
     }
 }
@@ -134,7 +134,7 @@ static void settle_model(struct campaign *c, struct jworld *w, struct jmodel *m,
                          const uint32_t *must)
 {
     struct jfound f = jfound_read(w, m);
-    c->units_checked += f.units;
+    c->records_checked += f.records;
     for (uint32_t r = 0; r + 1 < m->count; r++)
         for (uint32_t l = 0; l < m->run[r].logs; l++)
             assert_int_equal(jfound_at(&f, r, l), m->run[r].log[l].count);
@@ -146,7 +146,7 @@ static void settle_model(struct campaign *c, struct jworld *w, struct jmodel *m,
         check_prefix(run, found);
         for (uint32_t l = 0; l < run->logs; l++) {
             if (found[l] < must[l]) {
-                const struct junit *u = &run->log[l].unit[must[l] - 1];
+                const struct junit *u = &run->log[l].record[must[l] - 1];
                 int64_t now = clock_wall_us(io_sim_clock(c->w.sim));
                 fail_msg(
                     "seed %llu crash %u: log %u has %u units, %u were promised (to %llu, durable "
@@ -209,9 +209,9 @@ static uint32_t draw_bytes(struct campaign *c)
 
 static void append_group(struct campaign *c, uint32_t log)
 {
-    uint32_t units = 2 + (uint32_t)below(c, 4);
+    uint32_t records = 2 + (uint32_t)below(c, 4);
     journal_group_begin(c->w.log[log].j);
-    for (uint32_t i = 0; i < units; i++)
+    for (uint32_t i = 0; i < records; i++)
         jmodel_append(&c->m, &c->w, log, draw_bytes(c), 0, 0, i > 0);
     journal_group_end(c->w.log[log].j);
 }
@@ -262,12 +262,12 @@ static void tell_cut(struct campaign *c)
     for (uint32_t l = 0; l < run->logs; l++) {
         count[l] = 0;
         while (count[l] < run->log[l].count &&
-               run->log[l].unit[count[l]].end <= c->w.log[l].durable)
+               run->log[l].record[count[l]].end <= c->w.log[l].durable)
             count[l]++;
     }
     lower_to_cut(run, count);
     for (uint32_t l = 0; l < run->logs; l++)
-        if (count[l] > 0) journal_cut_known(c->w.log[l].j, run->log[l].unit[count[l] - 1].end);
+        if (count[l] > 0) journal_cut_known(c->w.log[l].j, run->log[l].record[count[l] - 1].end);
 }
 
 static void step(struct campaign *c)
@@ -343,7 +343,7 @@ static void run_seed(uint64_t seed, struct campaign *total)
     jworld_free(&c.w);
     jmodel_free(&c.m);
     total->crashes += c.crashes;
-    total->units_checked += c.units_checked;
+    total->records_checked += c.records_checked;
     total->dropped += c.dropped;
 }
 
@@ -360,7 +360,7 @@ static void test_power_loss(void **state)
     for (; total.crashes < total.crashes_max; seed++)
         run_seed(seed, &total);
     print_message("%u crashes, %llu units read back, %llu dropped, seeds up to %llu\n",
-                  total.crashes, (unsigned long long)total.units_checked,
+                  total.crashes, (unsigned long long)total.records_checked,
                   (unsigned long long)total.dropped, (unsigned long long)(seed - 1));
     assert_true(total.dropped > 0); /* else nothing was ever at risk */
 }

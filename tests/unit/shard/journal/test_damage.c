@@ -1,5 +1,5 @@
 /* Every byte of a golden log flipped, every file cut at every length: recovery refuses and says where,
- * or cuts a tail off cleanly; no unit that was not written ever comes out. And what the repair leaves
+ * or cuts a tail off cleanly; no WAL record that was not written ever comes out. And what the repair leaves
  * is a log that opens. JOURNAL_DAMAGE_STEP=1 takes every byte of the large fixture too. */
 #include <fcntl.h>
 #include <setjmp.h>
@@ -237,7 +237,7 @@ static void test_repair(void **state)
             memset(opts.cluster_id, 0, sizeof opts.cluster_id);
             memset(opts.node_id, 0, sizeof opts.node_id);
             assert_int_equal(journal_set_open(&opts, w.io, &w.set, &w.why), RC_OK);
-            jfix_units(&w, &g.found);
+            jfix_records(&w, &g.found);
             check_prefixes(&g.found, &g.lines);
             assert_int_equal(journal_set_start(w.set, &w.why), RC_OK);
             journal_set_close(w.set);

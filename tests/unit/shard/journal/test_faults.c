@@ -56,7 +56,7 @@ static void check_durable(struct life *l, struct jworld *w)
     for (uint32_t log = 0; log < 2 && l->m.count > 0; log++) {
         const struct jlog *have = &l->m.run[0].log[log];
         uint32_t must = 0;
-        while (must < have->count && have->unit[must].end <= l->durable[log])
+        while (must < have->count && have->record[must].end <= l->durable[log])
             must++;
         assert_true(jfound_at(&f, 0, log) >= must);
     }
@@ -309,7 +309,7 @@ static void test_tail_after_a_failed_sync_is_written_again(void **state)
         struct jfound found = jfound_read(&l.w, &l.m);
         l.m.run[0].log[0].count = jfound_at(&found, 0, 0);
         jfound_free(&found);
-        assert_int_equal(jworld_start(&l.w), RC_OK); /* these units count now */
+        assert_int_equal(jworld_start(&l.w), RC_OK); /* these WAL records count now */
         io_sim_crash(l.w.sim);
         jworld_abandon(&l.w);
         enum rc rc = jworld_recover(&l.w, 2);
@@ -353,15 +353,15 @@ static void test_every_allocation_fails_once(void **state)
     fired = true;
     for (uint32_t nth = 1; fired; nth++) {
         mem_fault_arm(nth);
-        uint64_t units = 0;
+        uint64_t records = 0;
         enum rc rc =
             journal_set_replay(l.w.set, l.w.io,
                                &(struct journal_replay_opts){
-                                   .shard = 0, .shards = 1, .apply = jlib_count, .ctx = &units},
+                                   .shard = 0, .shards = 1, .apply = jlib_count, .ctx = &records},
                                &l.w.why);
         fired = mem_fault_disarm();
         assert_int_equal(rc, fired ? RC_NOMEM : RC_OK);
-        if (!fired) assert_int_equal(units, l.m.run[0].log[0].count + l.m.run[0].log[1].count);
+        if (!fired) assert_int_equal(records, l.m.run[0].log[0].count + l.m.run[0].log[1].count);
     }
     jworld_free(&l.w);
     jmodel_free(&l.m);

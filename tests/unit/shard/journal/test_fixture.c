@@ -22,19 +22,19 @@ static void test_fixtures_read_as_ever(void **state)
     (void)state;
     for (uint32_t i = 0; i < jfix_count; i++) {
         struct jworld w;
-        struct buf units;
+        struct buf records;
         struct buf expected;
-        buf_init(&units, MEM_TEST);
+        buf_init(&records, MEM_TEST);
         buf_init(&expected, MEM_TEST);
         world(&w);
         jfix_load(&w, jfix_all[i].name);
         jfix_expected(jfix_all[i].name, &expected);
-        assert_int_equal(jfix_recover(&w, &units), RC_OK);
-        assert_true(units.len > 0);
-        assert_int_equal(units.len, expected.len);
-        assert_memory_equal(units.data, expected.data, units.len);
+        assert_int_equal(jfix_recover(&w, &records), RC_OK);
+        assert_true(records.len > 0);
+        assert_int_equal(records.len, expected.len);
+        assert_memory_equal(records.data, expected.data, records.len);
         jworld_free(&w);
-        buf_free(&units);
+        buf_free(&records);
         buf_free(&expected);
     }
 }
@@ -123,8 +123,8 @@ static void write_fixtures(const char *out)
         char dir[256];
         char log[300];
         struct jworld w;
-        struct buf units;
-        buf_init(&units, MEM_TEST);
+        struct buf records;
+        buf_init(&records, MEM_TEST);
         world(&w);
         (void)snprintf(dir, sizeof dir, "%s/%s", out, jfix_all[i].name);
         (void)snprintf(log, sizeof log, "%s/log", dir);
@@ -133,10 +133,10 @@ static void write_fixtures(const char *out)
         (void)mkdir(log, 0755);
         jfix_all[i].write(&w);
         jfix_each_file(&w, put_one, log);
-        assert_int_equal(jfix_recover(&w, &units), RC_OK);
-        put_file(dir, "units.txt", buf_bytes(&units));
+        assert_int_equal(jfix_recover(&w, &records), RC_OK);
+        put_file(dir, "units.txt", buf_bytes(&records));
         jworld_free(&w);
-        buf_free(&units);
+        buf_free(&records);
     }
 }
 

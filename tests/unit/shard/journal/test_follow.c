@@ -1,5 +1,5 @@
 /* Logs that are read while they are written, over segments, policies and restarts.
- * Whatever a reader gets is compared with what was appended, unit by unit. */
+ * Whatever a reader gets is compared with what was appended, WAL record by WAL record. */
 #include "shard/journal/follow.h"
 
 #include <errno.h>
@@ -56,12 +56,12 @@ static void follow_all(struct test *t)
 static enum rc read_until(struct test *t, struct follower *f, uint64_t until)
 {
     struct bytes frame;
-    struct journal_unit u;
+    struct journal_record u;
     enum rc rc;
     while ((rc = log_follower_next(f->files, until, &frame)) == RC_OK) {
         log_decoder_give(f->d, frame);
         while ((rc = log_decoder_next(f->d, &u, &t->w.why)) == RC_OK)
-            (void)jfound_unit(&t->r, &u);
+            (void)jfound_record(&t->r, &u);
         if (rc != RC_AGAIN) break;
     }
     return rc;

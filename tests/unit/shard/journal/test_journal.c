@@ -107,7 +107,7 @@ static void test_clean_stop_continues_the_generation(void **state)
     jmodel_free(&m);
 }
 
-/* A unit over a frame, one over many segments, one that is exactly a frame; groups that overflow. */
+/* A WAL record over a frame, one over many segments, one that is exactly a frame; groups that overflow. */
 /* Segments of the size of a node's, under `always` written with zeros: only a small part of that is waited for. */
 static void test_opens_soon(void **state)
 {
@@ -161,7 +161,7 @@ static void test_txids_of_before_are_known(void **state)
     jmodel_free(&m);
 }
 
-static void large_units_and_groups(uint32_t policies)
+static void large_records_and_groups(uint32_t policies)
 {
     static const uint32_t sizes[] = {1u << 20,
                                      FRAME_BODY_MAX,
@@ -204,10 +204,10 @@ static void large_units_and_groups(uint32_t policies)
     }
 }
 
-static void test_large_units_and_groups(void **state)
+static void test_large_records_and_groups(void **state)
 {
     (void)state;
-    large_units_and_groups(3);
+    large_records_and_groups(3);
 }
 
 /* Frames of a chain reach the disk one after the other; nothing of the group counts before the last. */
@@ -383,10 +383,10 @@ static void test_frames_name_no_cut_in_their_middle(void **state)
 
 struct routed {
     uint32_t shard, shards;
-    uint32_t units, all;
+    uint32_t records, all;
 };
 
-static bool on_routed(void *ctx, const struct journal_unit *u)
+static bool on_routed(void *ctx, const struct journal_record *u)
 {
     struct routed *r = ctx;
     if (u->slot == JOURNAL_SLOT_ALL) {
@@ -394,7 +394,7 @@ static bool on_routed(void *ctx, const struct journal_unit *u)
         return true;
     }
     assert_int_equal(slot_shard(u->slot, r->shards), r->shard);
-    r->units++;
+    r->records++;
     return true;
 }
 
@@ -414,7 +414,7 @@ static void test_replay_routes_by_slot(void **state)
     }
     jworld_close(&w, true);
     for (uint32_t shards = 1; shards <= 5; shards++) {
-        uint32_t units = 0;
+        uint32_t records = 0;
         reopen(&w, 3);
         for (uint32_t s = 0; s < shards; s++) {
             struct routed r = {.shard = s, .shards = shards};
@@ -424,16 +424,16 @@ static void test_replay_routes_by_slot(void **state)
                                        .shard = s, .shards = shards, .apply = on_routed, .ctx = &r},
                                    &w.why),
                 RC_OK);
-            units += r.units;
+            records += r.records;
             assert_int_equal(r.all, shards == 3 ? 10 : 30);
         }
-        assert_int_equal(units, 2970);
+        assert_int_equal(records, 2970);
         jworld_abandon(&w);
     }
     jworld_free(&w);
 }
 
-static bool stop_at_once(void *ctx, const struct journal_unit *u)
+static bool stop_at_once(void *ctx, const struct journal_record *u)
 {
     (void)ctx;
     (void)u;
@@ -511,13 +511,13 @@ static void test_policies(void **state)
     assert_true(stats.direct);
     journal_set_fsync(j, JOURNAL_EVERYSEC); /* a direct segment stays direct */
     jmodel_append(&m, &w, 0, 1000, 0, 0, false);
-    journal_pass(j, 0);
+    journal_end_iteration(j, 0);
     journal_stats_read(j, &stats);
     assert_int_equal(stats.gathered_bytes,
                      0); /* with the kernel at the end of the pass, as in any other */
     jmodel_append(&m, &w, 0, 7000, 0, 0, false);
     assert_true(jworld_settle(&w, 1100000));
-    assert_int_equal(m.run[0].log[0].count, stats.units + 1);
+    assert_int_equal(m.run[0].log[0].count, stats.records + 1);
     jworld_close(&w, false);
     reopen(&w, 1);
     check_counts(&w, &m);
@@ -540,13 +540,13 @@ static void test_a_write_is_under_way_when_always_ends(void **state)
     assert_true(journal_makes_wait(j));
     uint64_t before = journal_safe_lsn(j);
     jmodel_append(&m, &w, 0, 100, 0, 0, false);
-    journal_pass(j, 0);
+    journal_end_iteration(j, 0);
     uint64_t first = journal_lsn(j);
     journal_set_fsync(j, JOURNAL_NO);
     assert_true(journal_makes_wait(j));
     assert_int_equal(journal_safe_lsn(j), before);
     jmodel_append(&m, &w, 0, 100, 0, 0, false);
-    journal_pass(j, 0);
+    journal_end_iteration(j, 0);
     uint64_t second = journal_lsn(j);
     assert_int_equal(journal_safe_lsn(j), before);
     while (journal_safe_lsn(j) < second) {
@@ -557,7 +557,7 @@ static void test_a_write_is_under_way_when_always_ends(void **state)
     while (j->ready == NULL)
         jworld_turn(&w, 1000);
     jmodel_append(&m, &w, 0, 100, 0, 0, false);
-    journal_pass(j, 0);
+    journal_end_iteration(j, 0);
     assert_false(journal_makes_wait(j)); /* the level of now: the kernel had it at once */
     jworld_close(&w, false);
     reopen(&w, 1);
@@ -568,7 +568,7 @@ static void test_a_write_is_under_way_when_always_ends(void **state)
 
 /* Replies of the pass in which `always` begins leave at its end, as those before them: the kernel has what they tell of,
  * though a sync is under way (for that, writes of `always` wait). */
-static void test_always_begins_within_a_pass(void **state)
+static void test_always_begins_within_a_iteration(void **state)
 {
     (void)state;
     struct jworld w;
@@ -577,12 +577,12 @@ static void test_always_begins_within_a_pass(void **state)
     struct journal *j = w.log[0].j;
     jmodel_add_run(&m, 1);
     jmodel_append(&m, &w, 0, 100, 0, 0, false);
-    journal_pass(j, 0);
+    journal_end_iteration(j, 0);
     journal_set_fsync(j, JOURNAL_EVERYSEC); /* begins a sync */
     jmodel_append(&m, &w, 0, 100, 0, 0, false);
     uint64_t told = journal_lsn(j);
     journal_set_fsync(j, JOURNAL_ALWAYS);
-    journal_pass(j, 0);
+    journal_end_iteration(j, 0);
     struct journal_stats stats;
     journal_stats_read(j, &stats);
     assert_true(stats.lsn - stats.gathered_bytes >= told);
@@ -604,14 +604,14 @@ static void test_who_tells_waits_while_no_segment_is_ready(void **state)
     struct journal *j = w.log[0].j;
     jmodel_add_run(&m, 1);
     jmodel_append(&m, &w, 0, 100, 0, 0, false);
-    journal_pass(j, 0); /* takes the only one */
+    journal_end_iteration(j, 0); /* takes the only one */
     assert_true(journal_makes_wait(j));
     assert_int_equal(journal_safe_lsn(j), journal_lsn(j));
     while (journal_makes_wait(j))
         jworld_turn(&w, 1000);
     for (uint32_t i = 0; i < 200; i++) { /* more than is ready: some is gathered */
         jmodel_append(&m, &w, 0, 1000, 0, 0, false);
-        journal_pass(j, 0);
+        journal_end_iteration(j, 0);
         assert_true(journal_makes_wait(j) || journal_safe_lsn(j) == journal_lsn(j));
     }
     assert_true(journal_makes_wait(j));
@@ -659,7 +659,7 @@ static void test_backlog_is_bounded(void **state)
     jmodel_free(&m);
 }
 
-/* A unit ends `left` bytes before the end of its chunk, give or take its head, and a group follows in the same pass. */
+/* A WAL record ends `left` bytes before the end of its chunk, give or take its head, and a group follows in the same pass. */
 static void group_near_the_end_of_a_chunk(uint32_t left)
 {
     struct jworld w;
@@ -687,7 +687,7 @@ static void group_near_the_end_of_a_chunk(uint32_t left)
     jmodel_free(&m);
 }
 
-/* The first unit of a group does not fit behind the unit before it. No chain ends inside the group all the same. */
+/* The first WAL record of a group does not fit behind the WAL record before it. No chain ends inside the group all the same. */
 static void group_behind_an_open_frame(uint32_t left)
 {
     struct jworld w;
@@ -722,7 +722,7 @@ static void test_encrypted(void **state)
     assert_int_equal(
         write(fd, "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef", 64), 64);
     assert_int_equal(cipher_load(path, true, &why), RC_OK);
-    large_units_and_groups(draws_usual_or_full(2, 3));
+    large_records_and_groups(draws_usual_or_full(2, 3));
     test_group_is_durable_as_one(state);
     for (uint32_t left = 16; left <= 40; left += 12)
         group_near_the_end_of_a_chunk(left);
@@ -745,7 +745,7 @@ int main(void)
         cmocka_unit_test(test_clean_stop_continues_the_generation),
         cmocka_unit_test(test_opens_soon),
         cmocka_unit_test(test_txids_of_before_are_known),
-        cmocka_unit_test(test_large_units_and_groups),
+        cmocka_unit_test(test_large_records_and_groups),
         cmocka_unit_test(test_group_is_durable_as_one),
         cmocka_unit_test(test_leftovers_go),
         cmocka_unit_test(test_frames_name_the_cut),
@@ -755,7 +755,7 @@ int main(void)
         cmocka_unit_test(test_lock_and_ids),
         cmocka_unit_test(test_policies),
         cmocka_unit_test(test_a_write_is_under_way_when_always_ends),
-        cmocka_unit_test(test_always_begins_within_a_pass),
+        cmocka_unit_test(test_always_begins_within_a_iteration),
         cmocka_unit_test(test_who_tells_waits_while_no_segment_is_ready),
         cmocka_unit_test(test_backlog_is_bounded),
         cmocka_unit_test(test_encrypted),

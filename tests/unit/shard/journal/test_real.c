@@ -41,7 +41,7 @@ static void start(struct node *n)
     assert_int_equal(journal_open(n->set, 0, n->io, n->timers, &events, &n->j), RC_OK);
 }
 
-static bool check_unit(void *ctx, const struct journal_unit *u)
+static bool check_record(void *ctx, const struct journal_record *u)
 {
     uint32_t *next = ctx;
     uint32_t i = 0;
@@ -66,7 +66,7 @@ static void append(struct node *n, uint32_t i)
 static void turn(struct node *n)
 {
     (void)io_turn(n->io, 2000);
-    journal_pass(n->j, clock_wall_us(&clock_real));
+    journal_end_iteration(n->j, clock_wall_us(&clock_real));
     timer_advance(n->timers, clock_mono_ns(&clock_real) / 1000000);
 }
 
@@ -79,7 +79,7 @@ static void run(struct node *n, const char *dir, enum journal_fsync fsync)
         assert_int_equal(
             journal_set_replay(n->set, n->io,
                                &(struct journal_replay_opts){
-                                   .shard = 0, .shards = 1, .apply = check_unit, .ctx = &found},
+                                   .shard = 0, .shards = 1, .apply = check_record, .ctx = &found},
                                &n->why),
             RC_OK);
         assert_int_equal(found, written);

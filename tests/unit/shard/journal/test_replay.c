@@ -10,27 +10,27 @@
 #include "shard/base/slot.h"
 #include "tests/unit/shard/journal/jlib.h"
 
-#define UNITS 3000u
-#define UNIT_BYTES 2000u /* in all some MB: several files, and several looks at the clock */
+#define RECORDS 3000u
+#define RECORD_BYTES 2000u /* in all some MB: several files, and several looks at the clock */
 
 static void fill(struct jworld *w, uint32_t logs)
 {
     struct rng rng;
-    struct bytes arg = bytes_view(mem_zalloc(MEM_TEST, UNIT_BYTES), UNIT_BYTES);
+    struct bytes arg = bytes_view(mem_zalloc(MEM_TEST, RECORD_BYTES), RECORD_BYTES);
     rng_seed(&rng, 1);
     jworld_init(w, io_sim_new(1, NULL));
     w->fsync = JOURNAL_NO;
     assert_int_equal(jworld_recover(w, logs), RC_OK);
     assert_int_equal(jworld_start(w), RC_OK);
-    for (uint32_t i = 0; i < UNITS; i++) {
+    for (uint32_t i = 0; i < RECORDS; i++) {
         uint32_t log = i % logs;
         struct journal_head head = {.opcode = 9, .slot = jlib_slot(&rng, log, logs)};
-        assert_int_equal(journal_reserve(w->log[log].j, UNIT_BYTES + 64), RC_OK);
+        assert_int_equal(journal_reserve(w->log[log].j, RECORD_BYTES + 64), RC_OK);
         journal_append(w->log[log].j, &head, &arg, 1);
         if (i % 20 == 0) jworld_turn(w, 0);
     }
     jworld_close(w, true);
-    mem_free(MEM_TEST, (void *)(uintptr_t)arg.data, UNIT_BYTES);
+    mem_free(MEM_TEST, (void *)(uintptr_t)arg.data, RECORD_BYTES);
 }
 
 /* ---- the check */
@@ -68,9 +68,9 @@ static void test_the_check_is_watched(void **state)
     struct journal_set *set = NULL;
     assert_int_equal(open_watched(&w, &all, &set), RC_OK);
     assert_true(all.calls > 4);
-    assert_true(all.total > UNITS * UNIT_BYTES);
+    assert_true(all.total > RECORDS * RECORD_BYTES);
     assert_true(all.done > all.total / 2);
-    assert_true(journal_set_bytes(set) > UNITS * UNIT_BYTES);
+    assert_true(journal_set_bytes(set) > RECORDS * RECORD_BYTES);
     assert_true(journal_set_bytes(set) < all.total);
     journal_set_close(set);
     for (uint64_t at = 1; at <= all.calls; at++) {
@@ -84,20 +84,20 @@ static void test_the_check_is_watched(void **state)
         assert_false(io_sim_heal(w.sim)); /* nothing was written */
         assert_true(io_sim_ops(w.sim) > ops);
     }
-    uint64_t units = 0;
-    struct journal_replay_opts opts = {.shards = 1, .apply = jlib_count, .ctx = &units};
+    uint64_t records = 0;
+    struct journal_replay_opts opts = {.shards = 1, .apply = jlib_count, .ctx = &records};
     assert_int_equal(jworld_recover(&w, 2), RC_OK); /* and the lock was given back */
     assert_int_equal(journal_set_replay(w.set, w.io, &opts, &w.why), RC_OK);
-    assert_int_equal(units, UNITS);
+    assert_int_equal(records, RECORDS);
     jworld_free(&w);
 }
 
 /* ---- the replay */
 
-static void replay_in_steps(struct jworld *w, uint32_t shard, uint32_t shards, uint64_t *units)
+static void replay_in_steps(struct jworld *w, uint32_t shard, uint32_t shards, uint64_t *records)
 {
     struct journal_replay_opts opts = {
-        .shard = shard, .shards = shards, .apply = jlib_count, .ctx = units};
+        .shard = shard, .shards = shards, .apply = jlib_count, .ctx = records};
     struct journal_replay *r = NULL;
     uint64_t done = 0, steps = 0;
     bool more = true;
@@ -120,11 +120,11 @@ static void test_replay_in_steps(void **state)
     struct jworld w;
     fill(&w, 2);
     for (uint32_t shards = 1; shards <= 3; shards++) {
-        uint64_t units = 0;
+        uint64_t records = 0;
         assert_int_equal(jworld_recover(&w, 2), RC_OK);
         for (uint32_t shard = 0; shard < shards; shard++)
-            replay_in_steps(&w, shard, shards, &units);
-        assert_int_equal(units, UNITS);
+            replay_in_steps(&w, shard, shards, &records);
+        assert_int_equal(records, RECORDS);
         jworld_abandon(&w);
     }
     jworld_free(&w);
@@ -136,8 +136,8 @@ static void test_a_replay_may_end_early(void **state)
     struct jworld w;
     fill(&w, 2);
     assert_int_equal(jworld_recover(&w, 2), RC_OK);
-    uint64_t units = 0;
-    struct journal_replay_opts opts = {.shards = 1, .apply = jlib_count, .ctx = &units};
+    uint64_t records = 0;
+    struct journal_replay_opts opts = {.shards = 1, .apply = jlib_count, .ctx = &records};
     for (uint32_t steps = 0; steps < 10; steps++) {
         struct journal_replay *r = NULL;
         bool more = true;

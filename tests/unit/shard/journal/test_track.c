@@ -312,11 +312,11 @@ static void test_watchers_and_broken_logs(void **state)
 }
 
 /* The bug that hides best: letting go by one's own log. */
-static void test_own_gate_is_seen(void **state)
+static void test_own_wal_only_is_seen(void **state)
 {
     (void)state;
     struct model *m = mem_zalloc(MEM_TEST, sizeof *m);
-    plant(PLANT_OWN_GATE);
+    plant(PLANT_OWN_WAL_ONLY);
     model_open(m, 2);
     append(m, 0, 1, 3, 10);
     m->log[0].safe = 10;
@@ -422,7 +422,7 @@ int main(void)
         cmocka_unit_test(test_chain),
         cmocka_unit_test(test_crossing),
         cmocka_unit_test(test_watchers_and_broken_logs),
-        cmocka_unit_test(test_own_gate_is_seen),
+        cmocka_unit_test(test_own_wal_only_is_seen),
         cmocka_unit_test(test_policy_that_promises_less),
         cmocka_unit_test(test_threads),
     };

@@ -193,19 +193,19 @@ static void test_spins_while_answers_are_due(void **state)
     assert_string_equal(stage->order, "CP");
 }
 
-static void test_passes_are_measured(void **state)
+static void test_iterations_are_measured(void **state)
 {
     (void)state;
-    stage->r.pass_cpu_every = 1;
+    stage->r.iteration_cpu_every = 1;
     reactor_turn(&stage->r, false);
-    assert_int_equal(stage->r.pass_cpu.count, 0); /* no work */
+    assert_int_equal(stage->r.iteration_cpu.count, 0); /* no work */
     io_wake(stage->io);
     reactor_turn(&stage->r, false);
-    assert_int_equal(stage->r.pass_cpu.count, 1);
-    stage->r.pass_cpu_every = 0;
+    assert_int_equal(stage->r.iteration_cpu.count, 1);
+    stage->r.iteration_cpu_every = 0;
     io_wake(stage->io);
     reactor_turn(&stage->r, false);
-    assert_int_equal(stage->r.pass_cpu.count, 1);
+    assert_int_equal(stage->r.iteration_cpu.count, 1);
 }
 
 /* ---- the run token */
@@ -361,7 +361,7 @@ static void *core_main(void *arg)
         reactor_init(
             &c->r, c->number, io, &clock_real,
             (struct reactor_handler){.ctx = c, .pass = core_pass, .pending = core_pending});
-        c->r.pass_cpu_every = 1;
+        c->r.iteration_cpu_every = 1;
     }
     pthread_barrier_wait(&both_ready); /* the peer's reactor must be there before it is woken */
     if (!c->failed) reactor_turn(&c->r, false); /* nobody wakes it for the first message */
@@ -538,7 +538,7 @@ int main(void)
         ON_STAGE(test_sleeps_until_the_timer),
         ON_STAGE(test_what_keeps_it_awake),
         ON_STAGE(test_spins_while_answers_are_due),
-        ON_STAGE(test_passes_are_measured),
+        ON_STAGE(test_iterations_are_measured),
         ON_STAGE(test_a_stopped_reactor_sleeps_again),
         ON_STAGE(test_the_token_is_free_in_sleep_only),
         cmocka_unit_test(test_wakes_over_uring),

@@ -119,9 +119,9 @@ static void test_messages_of_version_1(void **state)
     assert_true(m[FLOW_ACK].ack.durable == 50 && m[FLOW_PONG].pong.offset == 100);
     const struct flow_layout ours = flow_layout_of(0, 2, 6), other = flow_layout_of(1, 2, 6);
     struct flow_group g;
-    assert_true(flow_group_scan(m[FLOW_UNITS].body, &ours, &g));
-    assert_true(g.bytes == m[FLOW_UNITS].body.len && g.shards == 5);
-    assert_false(flow_group_scan(m[FLOW_UNITS].body, &other, &g));
+    assert_true(flow_group_scan(m[FLOW_RECORDS].body, &ours, &g));
+    assert_true(g.bytes == m[FLOW_RECORDS].body.len && g.shards == 5);
+    assert_false(flow_group_scan(m[FLOW_RECORDS].body, &other, &g));
 }
 
 static void test_a_plan_whose_offsets_could_wrap_is_refused(void **state)

@@ -1,6 +1,6 @@
-/* node/persistence/dump_unit.c: encodes engine records as auxiliary RDB fields and decodes them,
- * on any thread. dump_unit.h shows the format. */
-#include "node/persistence/dump_unit.h"
+/* node/persistence/dump_record.c: encodes engine records as auxiliary RDB fields and decodes them,
+ * on any thread. dump_record.h shows the format. */
+#include "node/persistence/dump_record.h"
 
 #include "shard/rdb/rdb.h"
 
@@ -11,7 +11,7 @@ static void add_u32(struct buf *out, uint32_t v)
     buf_add(out, &v, sizeof v);
 }
 
-void dump_unit_write(void *out, uint8_t engine, const struct engine_unit *u)
+void dump_record_write(void *out, uint8_t engine, const struct engine_record *u)
 {
     struct buf field;
     buf_init(&field, MEM_NODE);
@@ -24,7 +24,7 @@ void dump_unit_write(void *out, uint8_t engine, const struct engine_unit *u)
         buf_add_bytes(&field, u->args[i]);
     }
     if (u->slot != ENGINE_SLOT_ALL) buf_add(&field, &u->slot, sizeof u->slot);
-    rdb_save_about(out, DUMP_UNIT, buf_bytes(&field));
+    rdb_save_about(out, DUMP_RECORD, buf_bytes(&field));
     buf_free(&field);
 }
 
@@ -44,11 +44,11 @@ static bool read_args(struct bytes rest, struct bytes *args, uint32_t argc, uint
     return *slot < SLOT_COUNT;
 }
 
-bool dump_unit_read(struct bytes field, struct journal_unit *u, struct bytes **args_out)
+bool dump_record_read(struct bytes field, struct journal_record *u, struct bytes **args_out)
 {
     uint32_t argc;
     if (field.len < HEAD_BYTES) return false;
-    *u = (struct journal_unit){
+    *u = (struct journal_record){
         .engine = field.data[0], .db = field.data[1], .slot = JOURNAL_SLOT_ALL};
     memcpy(&u->opcode, field.data + 2, sizeof u->opcode);
     memcpy(&argc, field.data + 6, sizeof argc);

@@ -1,4 +1,4 @@
-/* shard/journal/unit.c: encodes and decodes one WAL record (a "unit"), which holds one effect.
+/* shard/journal/record.c: encodes and decodes one WAL record, which holds one effect.
  * These are pure functions for any thread.
  *
  *   length varint | flags u8 | opcode varint | slot u16 | [db u8] | [engine u8]
@@ -9,11 +9,11 @@
 
 #include "shard/base/slot.h"
 
-#define UNIT_FLAGS_KNOWN (UNIT_DB | UNIT_ENGINE | UNIT_TX | UNIT_JOINED)
+#define RECORD_FLAGS_KNOWN (RECORD_DB | RECORD_ENGINE | RECORD_TX | RECORD_JOINED)
 /* The smallest record has only flags, opcode and slot. */
-#define UNIT_SIZE_MIN 4u
+#define RECORD_SIZE_MIN 4u
 
-size_t journal_unit_size(const struct journal_head *h, const struct bytes *args, uint32_t argc)
+size_t journal_record_size(const struct journal_head *h, const struct bytes *args, uint32_t argc)
 {
     size_t size = 3 + varint_len(h->opcode) + (h->db != 0) + (h->engine != 0);
     if (unlikely(h->txid != 0)) size += 8 + varint_len(h->shards_mask);
@@ -22,25 +22,25 @@ size_t journal_unit_size(const struct journal_head *h, const struct bytes *args,
     return size;
 }
 
-size_t journal_unit_encode_head(uint8_t *out, const struct journal_head *h, bool joined,
-                                size_t size)
+size_t journal_record_encode_head(uint8_t *out, const struct journal_head *h, bool joined,
+                                  size_t size)
 {
     uint8_t *p = varint_put(out, size);
     uint8_t *flags = p++;
-    uint8_t f = joined ? UNIT_JOINED : 0;
+    uint8_t f = joined ? RECORD_JOINED : 0;
     p = varint_put(p, h->opcode);
     memcpy(p, &h->slot, 2);
     p += 2;
     if (h->db != 0) {
-        f |= UNIT_DB;
+        f |= RECORD_DB;
         *p++ = h->db;
     }
     if (h->engine != 0) {
-        f |= UNIT_ENGINE;
+        f |= RECORD_ENGINE;
         *p++ = h->engine;
     }
     if (unlikely(h->txid != 0)) {
-        f |= UNIT_TX;
+        f |= RECORD_TX;
         memcpy(p, &h->txid, 8);
         p = varint_put(p + 8, h->shards_mask);
     }
@@ -51,40 +51,40 @@ size_t journal_unit_encode_head(uint8_t *out, const struct journal_head *h, bool
 /* Decodes the header fields after the opcode. Returns where the arguments begin, or NULL if the
  * record is too short. */
 static const uint8_t *decode_optional(const uint8_t *p, const uint8_t *end,
-                                      struct journal_unit_raw *u)
+                                      struct journal_record_raw *u)
 {
     size_t fixed = 2;
-    if ((u->flags & UNIT_DB) != 0) fixed += 1;
-    if ((u->flags & UNIT_ENGINE) != 0) fixed += 1;
-    if ((u->flags & UNIT_TX) != 0) fixed += 8;
+    if ((u->flags & RECORD_DB) != 0) fixed += 1;
+    if ((u->flags & RECORD_ENGINE) != 0) fixed += 1;
+    if ((u->flags & RECORD_TX) != 0) fixed += 8;
     if ((size_t)(end - p) < fixed) return NULL;
     memcpy(&u->slot, p, 2);
     p += 2;
-    if ((u->flags & UNIT_DB) != 0) u->db = *p++;
-    if ((u->flags & UNIT_ENGINE) != 0) u->engine = *p++;
-    if ((u->flags & UNIT_TX) == 0) return p;
+    if ((u->flags & RECORD_DB) != 0) u->db = *p++;
+    if ((u->flags & RECORD_ENGINE) != 0) u->engine = *p++;
+    if ((u->flags & RECORD_TX) == 0) return p;
     memcpy(&u->txid, p, 8);
     return varint_get(p + 8, end, &u->shards_mask);
 }
 
-enum rc journal_unit_decode(const uint8_t *p, size_t n, struct journal_unit_raw *out)
+enum rc journal_record_decode(const uint8_t *p, size_t n, struct journal_record_raw *out)
 {
     const uint8_t *start = p;
     uint64_t size = 0;
     p = varint_get(start, start + n, &size);
     if (p == NULL) return n < 10 ? RC_AGAIN : RC_CORRUPT;
-    if (size < UNIT_SIZE_MIN) return RC_CORRUPT;
+    if (size < RECORD_SIZE_MIN) return RC_CORRUPT;
     if (size > n - (size_t)(p - start)) return RC_AGAIN;
     const uint8_t *end = p + size;
-    struct journal_unit_raw u = {.flags = *p++};
+    struct journal_record_raw u = {.flags = *p++};
     uint64_t opcode = 0;
-    if ((u.flags & ~UNIT_FLAGS_KNOWN) != 0) return RC_CORRUPT;
+    if ((u.flags & ~RECORD_FLAGS_KNOWN) != 0) return RC_CORRUPT;
     p = varint_get(p, end, &opcode);
     if (p == NULL || opcode > UINT32_MAX) return RC_CORRUPT;
     u.opcode = (uint32_t)opcode;
     p = decode_optional(p, end, &u);
     if (p == NULL) return RC_CORRUPT;
-    if ((u.flags & UNIT_TX) != 0 && u.txid == 0) return RC_CORRUPT;
+    if ((u.flags & RECORD_TX) != 0 && u.txid == 0) return RC_CORRUPT;
     if (u.slot >= SLOT_COUNT && u.slot != JOURNAL_SLOT_ALL) return RC_CORRUPT;
     u.args = bytes_view(p, (size_t)(end - p));
     u.bytes = (size_t)(end - start);
@@ -92,7 +92,7 @@ enum rc journal_unit_decode(const uint8_t *p, size_t n, struct journal_unit_raw 
     return RC_OK;
 }
 
-bool journal_unit_arg(struct bytes *args, struct bytes *out)
+bool journal_record_arg(struct bytes *args, struct bytes *out)
 {
     if (args->len == 0) return false;
     const uint8_t *end = args->data + args->len;

@@ -1,9 +1,9 @@
-/* node/replication/group/gate.c: the commit wait ("gate") of a primary, on the client's worker.
+/* node/replication/group/commit_wait.c: the commit wait of a primary, on the client's worker.
  * Just before replies are sent, they wait here until the writes they depend on are committed and
  * the lease is seen to be valid. Commands themselves do not wait, so pipelines and other clients
  * continue meanwhile.
  *
- * The offsets that replies need are read when they reach the gate, which is after their commands
+ * The offsets that replies need are read when they reach the commit wait, which is after their commands
  * have run on whichever shard. */
 #include "node/dispatch/block.h"
 #include "node/replication/group/client.h"
@@ -17,11 +17,11 @@
 static _Atomic uint64_t lease_until_ms;
 static _Atomic uint64_t waiting_workers; /* Bit mask of the workers that have waiting clients. */
 static uint64_t term; /* Incremented whenever this node stops serving as primary. */
-static struct gate_worker {
+static struct commit_wait_worker {
     _Alignas(64) struct flow_client *waiting;
     uint64_t term;
     atomic_bool news;
-} gates[SHARDS_MAX];
+} commit_waits[SHARDS_MAX];
 
 bool flow__has_lease(void)
 {
@@ -58,7 +58,7 @@ static void begin_wait(struct flow_client *fc)
 {
     assert(worker_is_held(fc->conn->worker));
     uint32_t worker = fc->conn->worker->index;
-    struct gate_worker *g = &gates[worker];
+    struct commit_wait_worker *g = &commit_waits[worker];
     if (fc->link != NULL) return;
     if (!(waiting_workers >> worker & 1)) waiting_workers |= UINT64_C(1) << worker;
     fc->next = g->waiting;
@@ -99,13 +99,13 @@ void flow__hold_request(struct conn *c)
 
 /* ---- Holding replies back until their writes are committed. */
 
-void flow__gate_reply(struct conn *c, uint16_t slot)
+void flow__commit_wait_reply(struct conn *c, uint16_t slot)
 {
     assert_slow(flows.leads && (slot < SLOT_COUNT || slot == JOURNAL_SLOT_ALL));
     struct flow_client *fc = flow__client(c);
     if (!(c->flags & CONN_COMMITS)) {
         c->flags |= CONN_COMMITS;
-        c->may_send = flow_gate;
+        c->may_send = flow_commit_wait;
         fc->open_end = fc->wait_end = c->out_begin;
         fc->term = term;
     }
@@ -116,9 +116,9 @@ void flow__gate_reply(struct conn *c, uint16_t slot)
         fc->slots_count = UINT32_MAX;
 }
 
-void flow_gate_output(struct conn *c)
+void flow_commit_wait_output(struct conn *c)
 {
-    if (flows.leads) flow__gate_reply(c, JOURNAL_SLOT_ALL);
+    if (flows.leads) flow__commit_wait_reply(c, JOURNAL_SLOT_ALL);
 }
 
 static void read_needs(struct flow_client *fc)
@@ -163,7 +163,7 @@ static bool may_leave(const struct flow_client *fc)
     return (flows.leads || fc->wait_level != TOPO_SYNC_FSYNC) && flow__has_lease();
 }
 
-size_t flow_gate(struct conn *c, size_t ready)
+size_t flow_commit_wait(struct conn *c, size_t ready)
 {
     assert_slow((c->flags & CONN_COMMITS) && ready <= c->out.len);
     struct flow_client *fc = c->part[CONN_PART(flow)];
@@ -187,22 +187,22 @@ void flow__wake_clients(void)
 {
     uint64_t workers = waiting_workers;
     for (uint64_t left = workers; left != 0; left &= left - 1)
-        gates[__builtin_ctzll(left)].news = true;
+        commit_waits[__builtin_ctzll(left)].news = true;
     flow__wake(workers);
 }
 
 void flow__clients_tick(struct worker *w)
 {
     assert(worker_is_self(w));
-    gates[w->index].news = true;
+    commit_waits[w->index].news = true;
     flow__wake(UINT64_C(1) << w->index);
 }
 
-static void gate_if_under_way(struct conn *c, void *unused)
+static void commit_wait_if_in_flight(struct conn *c, void *unused)
 {
     (void)unused;
     if (c->pends_count > 0 && c->last_spec != NULL && !(c->last_spec->flags & CMD_ADMIN))
-        flow__gate_reply(c, JOURNAL_SLOT_ALL);
+        flow__commit_wait_reply(c, JOURNAL_SLOT_ALL);
 }
 
 void flow__clients_paused(bool began, bool ended)
@@ -210,8 +210,8 @@ void flow__clients_paused(bool began, bool ended)
     assert(workers_are_paused() && (!began || flows.leads));
     if (ended) term++;
     for (uint32_t i = 0; i < node.shards; i++) {
-        if (began && !ended) worker_each_conn(node.workers[i], gate_if_under_way, NULL);
-        gates[i].news = true;
+        if (began && !ended) worker_each_conn(node.workers[i], commit_wait_if_in_flight, NULL);
+        commit_waits[i].news = true;
     }
 }
 
@@ -238,11 +238,11 @@ static void end_term(struct conn *c, void *unused)
         give_up(c);
 }
 
-void flow__clients_begin_pass(struct worker *w)
+void flow__clients_begin_iteration(struct worker *w)
 {
-    if (likely(gates[w->index].term == term)) return;
-    assert(worker_is_self(w) && gates[w->index].term < term);
-    gates[w->index].term = term;
+    if (likely(commit_waits[w->index].term == term)) return;
+    assert(worker_is_self(w) && commit_waits[w->index].term < term);
+    commit_waits[w->index].term = term;
     worker_each_conn(w, end_term, NULL);
 }
 
@@ -263,9 +263,9 @@ static void look_at(struct flow_client *fc, uint64_t now_ms)
     if (held) conn_unblock(c, CONN_WAIT_PAUSE);
 }
 
-void flow__clients_pass(struct worker *w)
+void flow__clients_iteration(struct worker *w)
 {
-    struct gate_worker *g = &gates[w->index];
+    struct commit_wait_worker *g = &commit_waits[w->index];
     if (!g->news) return;
     assert(worker_is_self(w));
     g->news = false;
@@ -278,12 +278,12 @@ void flow__clients_pass(struct worker *w)
 
 bool flow__clients_wait(const struct worker *w)
 {
-    return gates[w->index].waiting != NULL;
+    return commit_waits[w->index].waiting != NULL;
 }
 
 void flow__clients_stop(struct worker *w)
 {
     assert(worker_is_self(w));
-    while (gates[w->index].waiting != NULL)
-        give_up(gates[w->index].waiting->conn);
+    while (commit_waits[w->index].waiting != NULL)
+        give_up(commit_waits[w->index].waiting->conn);
 }

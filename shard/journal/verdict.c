@@ -1,4 +1,4 @@
-/* shard/journal/judge.c: decides, during recovery, whether the unreadable frame at w->lsn is
+/* shard/journal/verdict.c: decides, during recovery, whether the unreadable frame at w->lsn is
  * disk damage or the torn tail of a crash. It is damage only if one of these proves that the
  * frame was once complete:
  *
@@ -186,7 +186,7 @@ static bool stamped_through(struct search *s)
     return true;
 }
 
-enum rc journal__judge(struct journal__walk *w, struct journal__verdict *out)
+enum rc journal__verdict(struct journal__walk *w, struct journal__verdict *out)
 {
     struct search s = {.w = w, .written_end = w->lsn};
     s.r = w->r; /* Copy the reader for the same log, then give it its own buffers. */

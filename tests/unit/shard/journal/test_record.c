@@ -13,8 +13,8 @@
 static size_t encode(uint8_t *out, const struct journal_head *h, bool joined,
                      const struct bytes *args, uint32_t argc)
 {
-    size_t size = journal_unit_size(h, args, argc);
-    uint8_t *p = out + journal_unit_encode_head(out, h, joined, size);
+    size_t size = journal_record_size(h, args, argc);
+    uint8_t *p = out + journal_record_encode_head(out, h, joined, size);
     for (uint32_t i = 0; i < argc; i++) {
         p = varint_put(p, args[i].len);
         memcpy(p, args[i].data, args[i].len);
@@ -89,8 +89,8 @@ static void test_round_trips(void **state)
             args[i] = bytes_view(text, (size_t)rng_below(&rng, 300));
         uint8_t out[2500];
         size_t n = encode(out, &h, joined, args, argc);
-        struct journal_unit_raw raw;
-        assert_int_equal(journal_unit_decode(out, n, &raw), RC_OK);
+        struct journal_record_raw raw;
+        assert_int_equal(journal_record_decode(out, n, &raw), RC_OK);
         assert_int_equal(raw.bytes, n);
         assert_int_equal(raw.opcode, h.opcode);
         assert_int_equal(raw.slot, h.slot);
@@ -98,16 +98,16 @@ static void test_round_trips(void **state)
         assert_int_equal(raw.engine, h.engine);
         assert_int_equal(raw.txid, h.txid);
         assert_int_equal(raw.shards_mask, h.txid == 0 ? 0 : h.shards_mask);
-        assert_int_equal((raw.flags & UNIT_JOINED) != 0, joined);
+        assert_int_equal((raw.flags & RECORD_JOINED) != 0, joined);
         struct bytes rest = raw.args;
         struct bytes arg;
         for (uint32_t i = 0; i < argc; i++) {
-            assert_true(journal_unit_arg(&rest, &arg));
+            assert_true(journal_record_arg(&rest, &arg));
             assert_true(bytes_equal(arg, args[i]));
         }
-        assert_false(journal_unit_arg(&rest, &arg));
+        assert_false(journal_record_arg(&rest, &arg));
         assert_int_equal(rest.len, 0);
-        assert_int_equal(journal_unit_decode(out, (size_t)rng_below(&rng, n), &raw), RC_AGAIN);
+        assert_int_equal(journal_record_decode(out, (size_t)rng_below(&rng, n), &raw), RC_AGAIN);
     }
 }
 
@@ -123,13 +123,13 @@ static void test_noise_is_refused_or_well_formed(void **state)
         uint8_t *p = mem_alloc(MEM_TEST, n + (n == 0));
         for (size_t i = 0; i < n; i++)
             p[i] = (uint8_t)(rng_next(&rng) >> 20 & (rng_below(&rng, 2) ? 0xff : 0x0f));
-        struct journal_unit_raw raw;
-        if (journal_unit_decode(p, n, &raw) == RC_OK) {
+        struct journal_record_raw raw;
+        if (journal_record_decode(p, n, &raw) == RC_OK) {
             struct bytes rest = raw.args;
             struct bytes arg;
             taken++;
             assert_true(raw.bytes <= n);
-            while (journal_unit_arg(&rest, &arg))
+            while (journal_record_arg(&rest, &arg))
                 assert_true(arg.data + arg.len <= p + n);
         }
         mem_free(MEM_TEST, p, n + (n == 0));
@@ -144,18 +144,18 @@ static void test_nonsense(void **state)
         uint8_t bytes[16];
         size_t len;
     } bad[] = {
-        {{0}, 1},                   /* a unit of nothing */
-        {{3, 0, 1, 0}, 4},          /* too short for flags, opcode and slot */
-        {{4, 0x10, 1, 0, 0}, 5},    /* a flag nobody knows */
-        {{4, 0, 1, 0, 0x40}, 5},    /* a slot that does not exist */
-        {{4, UNIT_DB, 1, 0, 0}, 5}, /* ends before its database */
-        {{4, UNIT_TX, 1, 0, 0}, 5}, /* ends before its transaction */
-        {{13, UNIT_TX, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1}, 14}, /* transaction 0 */
-        {{8, 0, 0xff, 0xff, 0xff, 0xff, 0x7f, 0, 0}, 9},         /* an opcode over 32 bits */
+        {{0}, 1},                     /* a WAL record of nothing */
+        {{3, 0, 1, 0}, 4},            /* too short for flags, opcode and slot */
+        {{4, 0x10, 1, 0, 0}, 5},      /* a flag nobody knows */
+        {{4, 0, 1, 0, 0x40}, 5},      /* a slot that does not exist */
+        {{4, RECORD_DB, 1, 0, 0}, 5}, /* ends before its database */
+        {{4, RECORD_TX, 1, 0, 0}, 5}, /* ends before its transaction */
+        {{13, RECORD_TX, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1}, 14}, /* transaction 0 */
+        {{8, 0, 0xff, 0xff, 0xff, 0xff, 0x7f, 0, 0}, 9},           /* an opcode over 32 bits */
     };
     for (uint32_t i = 0; i < COUNT_OF(bad); i++) {
-        struct journal_unit_raw raw;
-        assert_int_equal(journal_unit_decode(bad[i].bytes, bad[i].len, &raw), RC_CORRUPT);
+        struct journal_record_raw raw;
+        assert_int_equal(journal_record_decode(bad[i].bytes, bad[i].len, &raw), RC_CORRUPT);
     }
 }
 

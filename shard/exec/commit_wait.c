@@ -1,8 +1,8 @@
 /* Commit waits, and the transactions that cause them. This runs on the thread that holds the
  * shard. A reply waits in two cases:
  *
- * - The shard is `gated`, as under `appendfsync always`. The reply waits until the last write to
- *   the slots that it accessed is durable. After a change to another policy, `gated` stays set
+ * - The shard is `awaits_commit`, as under `appendfsync always`. The reply waits until the last write to
+ *   the slots that it accessed is durable. After a change to another policy, `awaits_commit` stays set
  *   until the kernel has what was then in flight.
  * - The shard has an unfinished part of a multi-shard transaction. The reply waits until the cut
  *   has passed the shard's latest WAL position, because it may show that part's effects or
@@ -22,7 +22,7 @@
 /* Returns a position that advances with every WAL record, even on a shard with only taps. */
 static uint64_t position(const struct shard *s)
 {
-    return s->journal != NULL ? journal_lsn(s->journal) : s->taps.units;
+    return s->journal != NULL ? journal_lsn(s->journal) : s->taps.records;
 }
 
 /* Reserves space for a transaction marker. Even a WAL that refuses writes gets the marker, which
@@ -89,8 +89,8 @@ void shard_tx_end(struct shard *s)
     shard__group_end(s);
     if (s->tx.txid != 0 && s->journal != NULL)
         journal_tail_part(&s->tail, s->tx.txid, s->tx.shards_mask, s->tx.begin_lsn, position(s));
-    s->waits = s->gated || s->tail.unfinished;
-    s->gate_lsn = shard_gate(s);
+    s->waits = s->awaits_commit || s->tail.unfinished;
+    s->commit_lsn = shard_commit_lsn(s);
     s->tx = (struct shard_tx){.open = false};
 }
 
@@ -110,17 +110,17 @@ void shard_tx_cancel(struct shard *s)
 
 /* ---- Computing commit waits */
 
-void shard_set_gated(struct shard *s, bool gated)
+void shard_set_awaits_commit(struct shard *s, bool awaits_commit)
 {
-    if (gated && s->slot_lsn == NULL)
+    if (awaits_commit && s->slot_lsn == NULL)
         s->slot_lsn = mem_alloc(MEM_EXEC, SLOT_COUNT * sizeof *s->slot_lsn);
     /* The slots' last writes are unknown when commit waits begin, so assume the latest position
      * for all. */
-    if (gated && !s->gated)
+    if (awaits_commit && !s->awaits_commit)
         for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
             s->slot_lsn[slot] = shard_newest_lsn(s);
-    s->gated = gated && s->journal != NULL;
-    s->waits = s->gated || s->tail.unfinished;
+    s->awaits_commit = awaits_commit && s->journal != NULL;
+    s->waits = s->awaits_commit || s->tail.unfinished;
 }
 
 void shard_set_track(struct shard *s, struct journal_track *track)
@@ -134,21 +134,22 @@ static bool waits_for_cut(const struct shard *s)
     return s->tail.unfinished && !s->lifted;
 }
 
-uint64_t shard_gate(const struct shard *s)
+uint64_t shard_commit_lsn(const struct shard *s)
 {
-    return s->gated || waits_for_cut(s) ? shard_newest_lsn(s) : 0;
+    return s->awaits_commit || waits_for_cut(s) ? shard_newest_lsn(s) : 0;
 }
 
 /* A command without keys, such as KEYS or RANDOMKEY, may show any write of this shard, so it
  * waits for all of them. */
-void shard__gate(struct shard *s, const struct cmd_spec *spec)
+void shard__note_commit_wait(struct shard *s, const struct cmd_spec *spec)
 {
-    if (waits_for_cut(s) || spec->keys.first == 0) s->gate_lsn = shard_gate(s);
+    if (waits_for_cut(s) || spec->keys.first == 0) s->commit_lsn = shard_commit_lsn(s);
 }
 
 uint64_t shard_released(const struct shard *s)
 {
-    uint64_t safe = s->gated && s->journal != NULL ? journal_safe_lsn(s->journal) : UINT64_MAX;
+    uint64_t safe =
+        s->awaits_commit && s->journal != NULL ? journal_safe_lsn(s->journal) : UINT64_MAX;
     if (!waits_for_cut(s)) return safe;
     uint64_t cut = journal_track_cut(s->tail.shared, s->tail.log);
     return cut < safe ? cut : safe;
@@ -158,7 +159,7 @@ bool shard_look_at_cut(struct shard *s)
 {
     if (!s->tail.unfinished) return false;
     bool rose = journal_tail_look(&s->tail);
-    s->waits = s->gated || s->tail.unfinished;
+    s->waits = s->awaits_commit || s->tail.unfinished;
     if (unlikely(s->listeners != NULL) && rose) shard_tell_listeners(s);
     return rose;
 }
@@ -170,6 +171,6 @@ uint64_t shard_log_moved(struct shard *s)
     if (s->tail.track == NULL || j == NULL) return 0;
     uint64_t wake = journal_tail_moved(&s->tail, journal_safe_lsn(j), journal_durable_lsn(j));
     journal_cut_known(j, s->tail.known);
-    s->waits = s->gated || s->tail.unfinished;
+    s->waits = s->awaits_commit || s->tail.unfinished;
     return wake;
 }

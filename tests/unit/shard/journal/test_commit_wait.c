@@ -1,13 +1,13 @@
 /* What a node promises by letting a reply go, under power loss (`always`) and kills of the process (each policy):
  * random commands of one log and transactions over several, replies held back as the node does
- * (shard/exec/gate.c, node/dispatch/gate.c), crashes at random points and a second one after the next start. Then:
+ * (shard/exec/commit_wait.c, node/dispatch/commit_wait.c), crashes at random points and a second one after the next start. Then:
  *
  *   - what a reply that left was about is there: the write, the transaction with all its parts, whatever a
  *     read saw;
  *   - no transaction is there by half;
  *   - what the recovery dropped does not come back after the next crash.
  *
- * With a bug planted (base/planted.h) the same campaign must find it. GATES_CRASHES=n, GATES_SEED=n as in test_crash. */
+ * With a bug planted (base/planted.h) the same campaign must find it. COMMIT_WAIT_CRASHES=n, GATES_SEED=n as in test_crash. */
 #include "shard/journal/track.h"
 
 #include <setjmp.h>
@@ -32,9 +32,9 @@ struct waiting {
     uint64_t to_run;                /* logs whose part has not run yet */
     uint64_t about;                 /* logs */
     bool holds;                     /* answered by the coordinator alone (hold.c) */
-    uint64_t lsn[JLIB_LOGS_MAX];    /* gate; 0: none */
+    uint64_t lsn[JLIB_LOGS_MAX];    /* commit wait; 0: none */
     uint32_t passes[JLIB_LOGS_MAX]; /* it leaves at the end of its pass, not before */
-    uint32_t count[JLIB_LOGS_MAX];  /* units of the log that must stay */
+    uint32_t count[JLIB_LOGS_MAX];  /* WAL records of the log that must stay */
     uint64_t txid, mask;
     bool used;
 };
@@ -44,7 +44,7 @@ struct campaign {
     struct rng rng;
     struct waiting reply[REPLIES_MAX];
     uint32_t passes[JLIB_LOGS_MAX];
-    uint32_t acked[JLIB_LOGS_MAX]; /* units of each log that replies told of */
+    uint32_t acked[JLIB_LOGS_MAX]; /* WAL records of each log that replies told of */
     uint64_t txid, seed;
     uint64_t replies, held, crashes, dropped;
     uint64_t missing, halves, revived; /* what must not be */
@@ -62,7 +62,7 @@ static struct jrun *newest_run(struct campaign *c)
 
 /* ---- the node's rules */
 
-static bool is_gated(const struct campaign *c)
+static bool awaits_commit_now(const struct campaign *c)
 {
     return c->w.fsync == JOURNAL_ALWAYS;
 }
@@ -70,7 +70,7 @@ static bool is_gated(const struct campaign *c)
 static uint64_t released(const struct campaign *c, uint32_t log)
 {
     const struct jopen *o = &c->w.log[log];
-    uint64_t safe = is_gated(c) ? journal_durable_lsn(o->j) : UINT64_MAX;
+    uint64_t safe = awaits_commit_now(c) ? journal_durable_lsn(o->j) : UINT64_MAX;
     if (!o->tail.unfinished) return safe;
     uint64_t cut = journal_track_cut(o->tail.shared, log);
     return cut < safe ? cut : safe;
@@ -82,7 +82,7 @@ static void look_at(struct campaign *c, struct waiting *r, uint32_t log)
     const struct jopen *o = &c->w.log[log];
     r->about |= UINT64_C(1) << log;
     r->due |= UINT64_C(1) << log;
-    r->lsn[log] = is_gated(c) || o->tail.unfinished ? journal_lsn(o->j) : 0;
+    r->lsn[log] = awaits_commit_now(c) || o->tail.unfinished ? journal_lsn(o->j) : 0;
     r->passes[log] = c->passes[log];
     r->count[log] = newest_run(c)->log[log].count;
 }
@@ -92,10 +92,11 @@ static bool lets_go(const struct campaign *c, const struct waiting *r, uint32_t 
 {
     const struct jopen *o = &c->w.log[log];
     if (c->passes[log] == r->passes[log]) return false;
-    /* Without a gate the kernel has it, unless no segment was ready (journal.h): nothing is promised then. */
+    /* Without a commit wait the kernel has it, unless no segment was ready (journal.h): nothing is promised then. */
     if (r->lsn[log] == 0) return o->j->written == journal_lsn(o->j);
     if (r->holds) return journal_track_cut(o->tail.shared, log) >= r->lsn[log];
-    return released(c, log) >= r->lsn[log] && (is_gated(c) || o->j->written >= r->lsn[log]);
+    return released(c, log) >= r->lsn[log] &&
+           (awaits_commit_now(c) || o->j->written >= r->lsn[log]);
 }
 
 static void leave(struct campaign *c, struct waiting *r)
@@ -153,9 +154,9 @@ static void run_part(struct campaign *c, struct waiting *r, uint32_t log)
 {
     struct jopen *o = &c->w.log[log];
     uint64_t begin = journal_lsn(o->j);
-    uint32_t units = 1 + (uint32_t)below(c, 3);
+    uint32_t records = 1 + (uint32_t)below(c, 3);
     journal_group_begin(o->j);
-    for (uint32_t i = 0; i < units; i++)
+    for (uint32_t i = 0; i < records; i++)
         jmodel_append(&c->m, &c->w, log, draw_bytes(c), r->txid, r->mask, i > 0);
     journal_group_end(o->j);
     journal_tail_part(&o->tail, r->txid, r->mask, begin, journal_lsn(o->j));
@@ -201,7 +202,7 @@ static void turn(struct campaign *c, int64_t wait_us)
     for (uint32_t l = 0; l < c->w.logs; l++) {
         if (below(c, 3) == 0) continue;
         if (c->w.log[l].tail.unfinished) (void)journal_tail_look(&c->w.log[l].tail);
-        journal_pass(c->w.log[l].j, clock_wall_us(clock));
+        journal_end_iteration(c->w.log[l].j, clock_wall_us(clock));
         c->passes[l]++;
     }
     timer_advance(c->w.timers, clock_mono_ns(clock) / 1000000);
@@ -231,7 +232,7 @@ struct reading {
     uint32_t next[JLIB_LOGS_MAX]; /* of the last run */
 };
 
-static bool on_unit(void *ctx, const struct journal_unit *u)
+static bool on_record(void *ctx, const struct journal_record *u)
 {
     struct reading *r = ctx;
     uint32_t who[3];
@@ -247,7 +248,7 @@ static bool on_unit(void *ctx, const struct journal_unit *u)
 static bool has_part(const struct jlog *l, uint32_t count, uint64_t txid)
 {
     for (uint32_t i = 0; i < count; i++)
-        if (l->unit[i].txid == txid) return true;
+        if (l->record[i].txid == txid) return true;
     return false;
 }
 
@@ -256,9 +257,9 @@ static uint64_t count_halves(const struct jrun *run, const uint32_t *found)
     uint64_t halves = 0;
     for (uint32_t l = 0; l < run->logs; l++)
         for (uint32_t i = 0; i < found[l]; i++)
-            for (uint32_t o = 0; o < run->logs && run->log[l].unit[i].txid != 0; o++)
-                if (run->log[l].unit[i].mask >> o & 1)
-                    halves += !has_part(&run->log[o], found[o], run->log[l].unit[i].txid);
+            for (uint32_t o = 0; o < run->logs && run->log[l].record[i].txid != 0; o++)
+                if (run->log[l].record[i].mask >> o & 1)
+                    halves += !has_part(&run->log[o], found[o], run->log[l].record[i].txid);
     return halves;
 }
 
@@ -270,7 +271,7 @@ static void recover(struct campaign *c, struct jworld *w, const struct jmodel *m
     if (rc == RC_OK)
         rc = journal_set_replay(
             w->set, w->io,
-            &(struct journal_replay_opts){.shard = 0, .shards = 1, .apply = on_unit, .ctx = &r},
+            &(struct journal_replay_opts){.shard = 0, .shards = 1, .apply = on_record, .ctx = &r},
             &w->why);
     if (rc != RC_OK)
         fail_msg("seed %llu: %s: %.*s", (unsigned long long)c->seed, rc_text(rc), (int)w->why.len,
@@ -350,7 +351,7 @@ static void run_seed(uint64_t seed, struct campaign *total)
     uint32_t steps = 100 + (uint32_t)below(c, 300);
     for (uint32_t i = 0; i < steps; i++) {
         step(c);
-        if (is_gated(c) && below(c, 30) == 0) power_loss_in_a_copy(c);
+        if (awaits_commit_now(c) && below(c, 30) == 0) power_loss_in_a_copy(c);
     }
     kill_process(c);
     check_crash(c, &c->w);
@@ -385,7 +386,7 @@ static void test_what_left_stays(void **state)
 {
     (void)state;
     struct campaign total = {.seed = 0};
-    const char *asked = getenv("GATES_CRASHES");
+    const char *asked = getenv("COMMIT_WAIT_CRASHES");
     uint64_t crashes = draws_usual_or_full(60, 1000), v = 0;
     if (asked != NULL && num_parse_u64(bytes_of(asked), &v)) crashes = v;
     run_campaign(&total, crashes);
@@ -404,11 +405,11 @@ static void find_planted(enum plant bug, struct campaign *total)
     plant_nothing();
 }
 
-static void test_own_gate_is_found(void **state)
+static void test_own_wal_only_is_found(void **state)
 {
     (void)state;
     struct campaign total = {.seed = 0};
-    find_planted(PLANT_OWN_GATE, &total);
+    find_planted(PLANT_OWN_WAL_ONLY, &total);
     assert_true(total.missing > 0);
     assert_int_equal(total.halves, 0);
 }
@@ -438,7 +439,7 @@ static void open_two(struct campaign *c)
 
 static void pass_of(struct campaign *c, uint32_t log)
 {
-    journal_pass(c->w.log[log].j, clock_wall_us(io_sim_clock(c->w.sim)));
+    journal_end_iteration(c->w.log[log].j, clock_wall_us(io_sim_clock(c->w.sim)));
     c->passes[log]++;
     let_go(c);
 }
@@ -484,7 +485,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_write_behind_half_a_transaction),
         cmocka_unit_test(test_what_left_stays),
-        cmocka_unit_test(test_own_gate_is_found),
+        cmocka_unit_test(test_own_wal_only_is_found),
         cmocka_unit_test(test_lost_part_is_found),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
