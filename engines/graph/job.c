@@ -2,7 +2,8 @@
  * further slices between passes. Only runs of the command touch the key: to begin the transaction, and to commit it.
  *
  * Writers of a graph queue. One that cannot wait (in EXEC or a script) goes first, and the overtaken one begins again; so does
- * one whose key was deleted or replaced. A reader keeps its version whatever happens to the key. */
+ * one whose key was deleted or replaced. A reader keeps its version whatever happens to the key, so its slices can run on
+ * any shard's thread (engines/paced/errand.h). */
 #include "engines/graph/job.h"
 
 #include "engines/graph/store/valid.h"
@@ -11,6 +12,7 @@
 #include "shard/base/clock.h"
 
 #define FIRST_SLICE_US 250u
+#define COSTLY_US 40u /* A read that takes longer is worth handing to another thread. */
 #define FREES_PER_SLICE 256u
 
 /* A reference to a graph that has to be tidied or freed before it is dropped. */
@@ -165,6 +167,7 @@ static void end_attempt(struct gjob *j)
 static void release(struct exec_job *deferred)
 {
     struct gjob *j = (struct gjob *)deferred;
+    errand_cancel(&j->errand);
     end_attempt(j);
     running_end(&j->running);
     if (j->past != NULL) gjob_drop_graph(j->engine, j->past);
@@ -297,7 +300,7 @@ static bool advance(struct exec *x, struct gjob *j, struct graph_value *v, bool 
     }
     if (j->state == GQUERY_PARSED) {
         begin_transaction(x, j, v);
-        /* A suspended stack is resumed by the thread that began it: it may hold addresses of thread-local variables. */
+        if (budget_us > 0 && !j->writes && errands_are_wanted(x->shard)) budget_us = COSTLY_US;
         if (j->state == GQUERY_SUSPENDED && (first_run || exec_job_on_own_thread(&j->deferred)))
             j->state = gquery_step(j->query, budget_us);
     }
@@ -319,11 +322,42 @@ static struct graph *read_past(struct exec *x, int64_t at_ms)
     return g;
 }
 
+static bool step_errand(struct errand *e, uint32_t budget_us)
+{
+    struct gjob *j = container_of(e, struct gjob, errand);
+    j->state = gquery_step(j->query, budget_us);
+    return j->state == GQUERY_SUSPENDED;
+}
+
+static void end_errand(struct errand *e)
+{
+    exec_job_wake(&container_of(e, struct gjob, errand)->deferred);
+}
+
+static void defer(struct exec *x, struct gjob *j)
+{
+    struct engine_link *ring = j->state == GQUERY_PARSED ? &j->engine->queued : &j->engine->running;
+    list_job(j, x);
+    exec_defer(x, &j->deferred);
+    if (j->state == GQUERY_SUSPENDED && gquery_needs_only_version(j->query)) {
+        move_to(j, NULL);
+        j->errand = (struct errand){.step = step_errand, .done = end_errand};
+        errand_begin(x->shard, &j->errand, true);
+        return;
+    }
+    if (j->ring != ring) move_to(j, ring);
+    engine_wake(j->engine->host);
+}
+
 void gjob_run(struct exec *x, const struct gjob_request *request)
 {
     struct gjob *j = (struct gjob *)exec_deferred(x);
     struct engine_value *value = NULL;
     bool first_run = j == NULL;
+    if (!first_run && errand_is_under_way(&j->errand)) {
+        exec_defer(x, &j->deferred);
+        return;
+    }
     if (!request->has_as_of &&
         !engine_key_read(x, x->argv[x->spec->keys.first], &graph_type, &value))
         return;
@@ -335,14 +369,11 @@ void gjob_run(struct exec *x, const struct gjob_request *request)
         release(&j->deferred);
     } else if (advance(x, j, (struct graph_value *)value, first_run)) {
         answer(x, j, (struct graph_value *)value);
+        if (first_run && gjob_elapsed_ns(j) > COSTLY_US * UINT64_C(1000))
+            errands_note_costly(x->shard);
         if (first_run) release(&j->deferred);
     } else {
-        struct engine_link *ring =
-            j->state == GQUERY_PARSED ? &j->engine->queued : &j->engine->running;
-        if (j->ring != ring) move_to(j, ring);
-        engine_wake(j->engine->host);
-        list_job(j, x);
-        exec_defer(x, &j->deferred);
+        defer(x, j);
     }
 }
 

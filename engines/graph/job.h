@@ -6,6 +6,7 @@
 #include "engines/graph/commands.h"
 #include "engines/graph/plan/query.h"
 #include "engines/graph/reply.h"
+#include "engines/paced/errand.h"
 #include "shard/exec/job.h"
 #include "shard/exec/running.h"
 
@@ -40,6 +41,8 @@ struct gjob_request {
 struct gjob {
     struct exec_job deferred; /* first */
     struct engine_link link, *ring;
+    struct errand
+        errand; /* While it is under way, the query, `state`, `out` and `rows` are another thread's. */
     struct engine_state *engine;
     struct gjob_request request;
     struct gquery *query;

@@ -5,6 +5,7 @@
 #include <stdatomic.h>
 
 #include "engines/engines.h"
+#include "engines/paced/errand.h"
 #include "engines/paced/fiber.h"
 #include "shard/base/assert.h"
 #include "shard/base/clock.h"
@@ -75,7 +76,13 @@ static bool answer(struct engine_state *e, struct engine_answer *a, uint32_t bud
                      clock_mono_ns(&clock_real) + budget_us * UINT64_C(1000));
 }
 
-const struct engine paced_engine = {.name = "paced", .id = ENGINE_ID(paced), .answer = answer};
+const struct engine paced_engine = {.name = "paced",
+                                    .id = ENGINE_ID(paced),
+                                    .init = errands__init,
+                                    .open = errands__open,
+                                    .close = errands__close,
+                                    .work = errands__work,
+                                    .answer = answer};
 
 static void join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {

@@ -300,7 +300,7 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(log N), N the elements", .summary = "Removes an element from a vector set.", .syntax = "key element"},
     {.name = "VSETATTR", .run = run_vsetattr, .arity = 4, .flags = CMD_WRITE | CMD_DENYOOM | CMD_FAST, .key_flags = KEY_RW | KEY_UPDATE, OF_VSET("8.0.0"), .preset = PRESET_DATA, .copy = COPIES_ELEMENTS,
      .complexity = "O(log N), N the elements", .summary = "Sets or removes the JSON attributes of an element.", .syntax = "key element attributes"},
-    {.name = "VSIM", .run = vset__run_vsim, .arity = -4, READS(0), OF_VSET("8.0.0"), .preset = PRESET_DATA,
+    {.name = "VSIM", .run = vset__run_vsim, .arity = -4, READS(0), .keys = {1, 1, 1}, .spread = SPREAD_JOB, .group = "vector_set", .since = "8.0.0", .preset = PRESET_DATA,
      .complexity = "O(log N), N the elements; O(N) with TRUTH or a filter that few pass", .summary = "Returns the elements that are most similar to a vector or an element.",
      .syntax = "key <ELE element | FP32 blob | VALUES count value [value ...]> [WITHSCORES] [WITHATTRIBS] [COUNT count] [EPSILON distance] "
                "[EF effort] [FILTER expression] [FILTER-EF effort] [TRUTH] [NOTHREAD] [TRACE]"},

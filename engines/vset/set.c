@@ -232,6 +232,8 @@ struct engine_value *vset_create(void)
 bool vset_free_slice(struct engine_value *v, uint32_t max)
 {
     struct vset *s = vset_of(v);
+    while (s->readers != NULL)
+        s->readers->stop(s->readers);
     if (s->index != NULL && !vectors_free_slice(s->index, &s->index_freed, max)) return false;
     s->index = NULL;
     if (!bptree_free_slice(&s->names, max)) return false;

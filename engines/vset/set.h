@@ -18,6 +18,12 @@ struct vset_element {
     uint8_t name[];
 };
 
+/* A search that has outlasted its command's first run. `stop` takes it off the list, and is called before the set is freed. */
+struct vset_reader {
+    struct vset_reader *next, **link;
+    void (*stop)(struct vset_reader *r);
+};
+
 struct vset {
     struct engine_value value;
     struct vset_shape shape;
@@ -27,6 +33,7 @@ struct vset {
     uint32_t first_free;   /* its number + 1; 0: none */
     struct vectors *index; /* NULL: the set has always been small */
     struct buf signs;      /* room for vset_index_source() */
+    struct vset_reader *readers;
     uint32_t indexed, index_freed;
     uint32_t epoch; /* how often it was frozen */
     bool frozen;

@@ -1,12 +1,16 @@
-/* The index names candidates; the stored vectors rank them. A filter reads JSON, which costs far more than comparing codes, so
- * it is run on candidates only: if too few pass, the index is asked for more, and at last all elements are scanned. */
+/* engines/vset/similar.c: one search of a set, in slices on its shard. The index names candidates; the stored vectors rank them. A
+ * filter reads JSON, which costs far more than comparing codes, so it is run on candidates only: if too few pass, the index is asked
+ * for more, and at last all elements are scanned. */
 #include "engines/vset/similar.h"
+
+#include "shard/base/clock.h"
 
 #define CANDIDATES_MIN 64u
 #define SCAN_SHARE 8u           /* finding more than one in so many costs as much as a scan */
 #define FILTER_SCAN_MAX 100000u /* elements: a larger set is scanned only if FILTER-EF asks */
 #define FILTER_EFFORT_MIN 4096u
 #define AHEAD 8u /* elements that are prefetched */
+#define STEP_US 25u
 
 static uint64_t larger(uint64_t a, uint64_t b)
 {
@@ -18,79 +22,189 @@ static uint64_t smaller(uint64_t a, uint64_t b)
     return a < b ? a : b;
 }
 
-/* False: no element has the number, or it does not pass. */
-static bool consider(const struct vset *s, const struct vset_query *q, uint32_t number,
-                     struct nearest *best)
+/* Returns 0 if no element has the number, or it does not pass. */
+static uint64_t key_of(const struct vset_search *s, uint32_t number)
 {
-    const struct vset_element *e = vset_at(s, number);
+    const struct vset_query *q = s->query;
+    const struct vset_element *e = vset_at(s->set, number);
     if (e == NULL || (q->filter != NULL && !vset_filter_passes(q->filter, vset_attributes(e))))
-        return false;
-    nearest_push(best, near_key(embedding_distance(&s->shape, &q->vector, &e->vector), number));
-    return true;
+        return 0;
+    return near_key(embedding_distance(&s->set->shape, &q->vector, &e->vector), number);
 }
 
-/* Considers the k nearest of so many candidates, or as many as it takes for `enough` to pass. Returns how many did. */
-static uint64_t ask_index(struct vset *s, const struct vset_query *q, uint32_t candidates,
-                          uint32_t k, uint64_t enough, struct nearest *best)
+/* How many elements are considered between two looks at the clock. A filter may be long. */
+static uint32_t at_once(const struct vset_search *s)
 {
-    struct buf room;
-    buf_init(&room, MEM_ENGINE);
-    const struct vector_query query = {.blob = vset_index_blob(s, &q->vector, &room),
-                                       .k = k,
-                                       .ef = candidates,
-                                       .blob_of = k < candidates ? vset_index_source : NULL,
-                                       .ctx = s};
-    struct vector_search *search;
-    uint32_t count, passed = 0;
-    enum rc rc = vector_search_new(s->index, &query, &search);
-    buf_free(&room);
-    if (rc != RC_OK) return 0; /* a scan needs no memory */
-    while (vector_search_step(search, UINT32_MAX))
-        continue;
-    const struct vector_hit *hits = vector_search_hits(search, &count);
-    for (uint32_t i = 0; i < count && passed < enough; i++) {
-        if (i + AHEAD < count) __builtin_prefetch(vset_at(s, hits[i + AHEAD].doc));
-        passed += consider(s, q, hits[i].doc, best);
-    }
-    vector_search_free(search);
-    return passed;
+    return s->query->filter != NULL ? 2 : 32;
+}
+
+static bool consider(struct vset_search *s, uint32_t number)
+{
+    uint64_t key = key_of(s, number);
+    if (key != 0) nearest_push(&s->best, key);
+    return key != 0;
+}
+
+/* ---- asking the index */
+
+/* Candidates come in the order of estimates, so the best may lie somewhat behind. */
+static uint64_t needed_of(const struct vset_search *s)
+{
+    return s->best.want + s->best.want / 4 + 2;
+}
+
+static uint64_t first_candidates(const struct vset_search *s)
+{
+    return larger(2 * needed_of(s), s->query->ef > 0 ? (uint64_t)s->query->ef : CANDIDATES_MIN);
 }
 
 /* The most candidates that are tried. */
-static uint64_t effort_of(const struct vset *s, const struct vset_query *q, uint64_t count)
+static uint64_t effort_of(const struct vset_search *s)
 {
-    if (q->filter == NULL) return UINT64_MAX;
-    if (q->filter_ef > 0) return (uint64_t)q->filter_ef;
-    return s->names.count <= FILTER_SCAN_MAX ? UINT64_MAX : larger(FILTER_EFFORT_MIN, 100 * count);
+    if (s->query->filter == NULL) return UINT64_MAX;
+    if (s->query->filter_ef > 0) return (uint64_t)s->query->filter_ef;
+    return s->set->names.count <= FILTER_SCAN_MAX
+               ? UINT64_MAX
+               : larger(FILTER_EFFORT_MIN, 100 * (uint64_t)s->best.want);
 }
 
-/* False: a scan is the better way, and `best` is empty. */
-static bool search_index(struct vset *s, const struct vset_query *q, struct nearest *best)
+/* Without a filter the index rescores by itself. Binary vectors are cheaper to compare here. */
+static bool index_rescores(const struct vset_search *s)
 {
-    uint64_t count = best->want, effort = effort_of(s, q, count);
-    /* Candidates come in the order of estimates, so the best may lie somewhat behind. */
-    uint64_t needed = count + count / 4 + 2;
-    uint64_t first = larger(2 * needed, q->ef > 0 ? (uint64_t)q->ef : CANDIDATES_MIN);
-    for (uint64_t candidates = first; candidates * SCAN_SHARE < vectors_count(s->index);) {
-        /* Without a filter the index rescores by itself. Binary vectors are cheaper to compare here. */
-        if (q->filter == NULL && s->shape.quant != QUANT_BIN)
-            return ask_index(s, q, (uint32_t)candidates, (uint32_t)count, count, best) > 0;
-        uint64_t passed = ask_index(s, q, (uint32_t)candidates, (uint32_t)candidates,
-                                    larger(2 * needed, first / 2), best);
-        if (passed >= needed || candidates >= effort) return true;
-        best->count = 0;
-        candidates = smaller(effort, 2 * candidates * needed / (passed + 1));
-    }
-    return false;
+    return s->query->filter == NULL && s->set->shape.quant != QUANT_BIN;
 }
 
-void vset_similar(struct vset *s, const struct vset_query *q, struct nearest *out)
+static struct vector_query index_query(struct vset_search *s)
 {
-    *out = (struct nearest){.want = (uint32_t)smaller((uint64_t)q->count, s->names.count)};
-    bool searched = !q->exact && s->index != NULL && search_index(s, q, out);
-    for (uint32_t i = searched ? s->indexed : 0; i < s->slots_count; i++) {
-        if (i + AHEAD < s->slots_count) __builtin_prefetch(vset_at(s, i + AHEAD));
-        consider(s, q, i, out);
+    return (struct vector_query){.blob = vset_index_blob(s->set, &s->query->vector, &s->room),
+                                 .k = index_rescores(s) ? s->best.want : (uint32_t)s->candidates,
+                                 .ef = (uint32_t)s->candidates,
+                                 .blob_of = index_rescores(s) ? vset_index_source : NULL,
+                                 .ctx = s->set,
+                                 .plan = s->plan};
+}
+
+static void end_round(struct vset_search *s)
+{
+    vector_search_free(s->search);
+    if (s->plan != NULL) vector_plan_stop_detached(s->plan);
+    vector_plan_free(s->plan);
+    s->search = NULL;
+    s->plan = NULL;
+}
+
+static void begin_scan(struct vset_search *s, uint32_t from)
+{
+    if (from == 0) s->best.count = 0;
+    s->at = from;
+    s->stage = SEARCH_SCANS;
+}
+
+/* Asks for so many candidates, unless a scan is the better way. */
+static void begin_round(struct vset_search *s, uint64_t candidates)
+{
+    s->candidates = candidates;
+    s->at = s->passed = s->best.count = 0;
+    s->stage = SEARCH_ASKS;
+    if (s->query->exact || s->set->index == NULL ||
+        candidates * SCAN_SHARE >= vectors_count(s->set->index))
+        begin_scan(s, 0);
+}
+
+static void ask(struct vset_search *s)
+{
+    if (s->search == NULL) {
+        const struct vector_query query = index_query(s);
+        if (vector_search_new(s->set->index, &query, &s->search) != RC_OK) {
+            end_round(s);
+            begin_scan(s, 0); /* a scan needs no memory */
+            return;
+        }
     }
-    nearest_sort(out);
+    if (vector_search_step(s->search, STEP_US)) return;
+    if (s->plan != NULL && vector_plan_failed(s->plan))
+        end_round(s);
+    else
+        s->stage = SEARCH_RANKS;
+}
+
+/* Considers the hits of the index, until enough have passed. */
+static void rank(struct vset_search *s)
+{
+    uint32_t count;
+    const struct vector_hit *hits = vector_search_hits(s->search, &count);
+    uint64_t needed = needed_of(s), enough = larger(2 * needed, first_candidates(s) / 2);
+    for (uint32_t left = at_once(s); s->at < count && s->passed < enough; s->at++) {
+        if (left-- == 0) return;
+        if (s->at + AHEAD < count) __builtin_prefetch(vset_at(s->set, hits[s->at + AHEAD].doc));
+        s->passed += hits[s->at].doc < s->indexed && consider(s, hits[s->at].doc);
+    }
+    end_round(s);
+    if (index_rescores(s))
+        begin_scan(s, s->passed > 0 ? s->indexed : 0);
+    else if (s->passed >= needed || s->candidates >= effort_of(s))
+        begin_scan(s, s->indexed);
+    else
+        begin_round(s, smaller(effort_of(s), 2 * s->candidates * needed / (s->passed + 1)));
+}
+
+static void scan(struct vset_search *s)
+{
+    const struct vset *set = s->set;
+    for (uint32_t left = at_once(s); s->at < set->slots_count; s->at++) {
+        if (left-- == 0) return;
+        if (s->at + AHEAD < set->slots_count) __builtin_prefetch(vset_at(set, s->at + AHEAD));
+        (void)consider(s, s->at);
+    }
+    nearest_sort(&s->best);
+    s->stage = SEARCH_IS_DONE;
+}
+
+/* ---- the whole search */
+
+void vset_search_begin(struct vset_search *s, struct vset *set, const struct vset_query *q)
+{
+    *s = (struct vset_search){.set = set, .query = q, .indexed = set->indexed};
+    s->room.tag = MEM_ENGINE;
+    s->best.want = (uint32_t)smaller((uint64_t)q->count, set->names.count);
+    begin_round(s, first_candidates(s));
+}
+
+bool vset_search_step(struct vset_search *s, uint32_t budget_us)
+{
+    uint64_t began = clock_ticks();
+    while (s->stage != SEARCH_IS_DONE) {
+        if (s->stage == SEARCH_ASKS)
+            ask(s);
+        else if (s->stage == SEARCH_RANKS)
+            rank(s);
+        else
+            scan(s);
+        if (clock_ticks_to_ns(clock_ticks() - began) / 1000 >= budget_us) break;
+    }
+    return s->stage != SEARCH_IS_DONE;
+}
+
+bool vset_search_detach(struct vset_search *s)
+{
+    if (s->stage != SEARCH_ASKS || s->search != NULL) return false;
+    const struct vector_query query = index_query(s);
+    if (vector_plan_new(s->set->index, &query, &s->plan) != RC_OK) return false;
+    vector_plan_walk(s->set->index, s->plan, &query, NULL);
+    return vector_plan_detach(s->set->index, s->plan);
+}
+
+bool vset_search_is_current(const struct vset_search *s)
+{
+    for (uint32_t i = 0; i < s->best.count; i++)
+        if (key_of(s, (uint32_t)s->best.items[i]) != s->best.items[i]) return false;
+    return true;
+}
+
+void vset_search_end(struct vset_search *s)
+{
+    end_round(s);
+    buf_free(&s->room);
+    nearest_free(&s->best);
+    *s = (struct vset_search){.set = NULL};
 }

@@ -3,6 +3,7 @@
 #define MOON_VSET_SIMILAR_H
 
 #include "engines/search/vector/nearest.h"
+#include "engines/search/vector/team.h"
 #include "engines/vset/filter.h"
 #include "engines/vset/set.h"
 
@@ -14,7 +15,26 @@ struct vset_query {
     bool exact;
 };
 
-/* *out: near_key(distance, element number), the nearest first; the caller calls nearest_free(). */
-void vset_similar(struct vset *s, const struct vset_query *q, struct nearest *out);
+struct vset_search {
+    struct vset *set;
+    const struct vset_query *query;
+    struct nearest best; /* At the end: near_key(distance, element number), the nearest first. */
+    enum { SEARCH_ASKS, SEARCH_RANKS, SEARCH_SCANS, SEARCH_IS_DONE } stage;
+    uint32_t indexed; /* The index had the elements below this number at the start. */
+    uint32_t at, passed;
+    uint64_t candidates;
+    struct buf room;
+    struct vector_plan *plan;
+    struct vector_search *search;
+};
+
+/* The set may change between the calls, but must not be freed before vset_search_end(). */
+void vset_search_begin(struct vset_search *s, struct vset *set, const struct vset_query *q);
+bool vset_search_step(struct vset_search *s, uint32_t budget_us); /* True: call again. */
+/* Before the first step. If it returns true, any thread calls vector_plan_step_detached() with s->plan until that is done. */
+bool vset_search_detach(struct vset_search *s);
+/* After the last step. False: one of the best has been changed or removed since it was found. */
+bool vset_search_is_current(const struct vset_search *s);
+void vset_search_end(struct vset_search *s); /* It may be called again. */
 
 #endif

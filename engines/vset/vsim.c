@@ -1,23 +1,50 @@
-/* VSIM and VLINKS: commands that reply elements with their similarity. */
+/* VSIM and VLINKS: commands that reply elements with their similarity.
+ *
+ * A VSIM that takes long becomes a job (shard/exec/job.h) and goes on in slices. So does any VSIM while others queue up on its
+ * shard, and another thread may then walk the graph for it. A job starts again if its key gets another set, or if one of the
+ * elements that it would reply has changed. */
+#include "engines/paced/errand.h"
 #include "engines/search/query/trace.h"
 #include "engines/vset/commands.h"
 #include "engines/vset/similar.h"
+#include "shard/exec/job.h"
 
 #define DEFAULT_COUNT 10
 #define QUOTED_BYTES_MAX 200u
+#define FIRST_RUN_US 1000u
+#define RESCORING_US 200u
+#define ATTEMPTS_MAX 4u /* The last one runs without a pause, so nothing can change under it. */
 
 struct vsim {
     struct vset_query query;
     double epsilon; /* scores below 1 - epsilon are left out */
     bool with_scores, with_attributes, traces;
+    struct arena *arena; /* For the query's vector and filter. */
 };
+
+struct vsim_job {
+    struct exec_job deferred; /* first */
+    struct errand errand;
+    struct vset_reader reader;
+    struct arena arena;
+    struct vsim vsim;
+    struct vset_search search; /* Its set is NULL unless it has begun. */
+    uint32_t attempts;
+};
+
+static struct bytes keep(struct arena *arena, struct bytes text)
+{
+    uint8_t *copy = arena_alloc(arena, text.len + 1);
+    if (text.len > 0) memcpy(copy, text.data, text.len);
+    return bytes_view(copy, text.len);
+}
 
 static double score_of(uint64_t key)
 {
     return 1 - (double)near_distance(key) / 2;
 }
 
-/* keys: of vset_similar(). */
+/* keys: as in vset_search.best. */
 static void reply_elements(struct exec *x, const struct vset *s, const struct vsim *v,
                            const uint64_t *keys, uint32_t count)
 {
@@ -55,7 +82,7 @@ static bool parse_target(struct exec *x, const struct vset *s, uint32_t *at, str
     return vset__embed(x, &s->shape, numbers, project, out);
 }
 
-static bool parse_filter(struct exec *x, struct bytes text, struct vset_filter **out)
+static bool parse_filter(struct exec *x, struct bytes text, struct vsim *v)
 {
     struct bytes rest;
     if (text.len > VSET_FILTER_BYTES_MAX) {
@@ -63,8 +90,8 @@ static bool parse_filter(struct exec *x, struct bytes text, struct vset_filter *
                      VSET_FILTER_BYTES_MAX);
         return false;
     }
-    *out = vset_filter_compile(text, x->scratch, &rest);
-    if (*out != NULL) return true;
+    v->query.filter = vset_filter_compile(keep(v->arena, text), v->arena, &rest);
+    if (v->query.filter != NULL) return true;
     reply_errorf(x->reply, "ERR syntax error in FILTER expression near: %.*s",
                  (int)(rest.len < QUOTED_BYTES_MAX ? rest.len : QUOTED_BYTES_MAX),
                  (const char *)rest.data);
@@ -93,11 +120,11 @@ static bool parse_options(struct exec *x, uint32_t first, struct vsim *v)
         else if (more && bytes_is(word, "FILTER-EF"))
             ok = exec_arg_range(x, ++i, 1, INT64_MAX, "ERR invalid FILTER-EF", &q->filter_ef);
         else if (more && bytes_is(word, "FILTER"))
-            ok = parse_filter(x, x->argv[++i], &q->filter);
+            ok = parse_filter(x, x->argv[++i], v);
         else if (more && bytes_is(word, "EPSILON"))
             ok = (num_parse_double(x->argv[++i], &v->epsilon) && v->epsilon > 0) ||
                  vset__refuse(x, "ERR invalid EPSILON");
-        else if (!bytes_is(word, "NOTHREAD")) /* it runs on the shard's thread anyway */
+        else if (!bytes_is(word, "NOTHREAD")) /* It would change no reply. */
             ok = vset__refuse(x, "ERR syntax error in VSIM command");
     }
     return ok;
@@ -127,27 +154,134 @@ static void reply_trace(struct exec *x, struct vset *s, const struct vset_query 
     buf_free(&room);
 }
 
+/* ---- VSIM as a job */
+
+static void end_attempt(struct vsim_job *j)
+{
+    errand_cancel(&j->errand);
+    vset_search_end(&j->search);
+    arena_free(&j->arena);
+    arena_init(&j->arena);
+    if (j->reader.link == NULL) return;
+    *j->reader.link = j->reader.next;
+    if (j->reader.next != NULL) j->reader.next->link = j->reader.link;
+    j->reader.link = NULL;
+}
+
+static void release(struct exec_job *deferred)
+{
+    end_attempt((struct vsim_job *)deferred);
+    mem_free(MEM_EXEC, deferred, sizeof(struct vsim_job));
+}
+
+static void on_set_freed(struct vset_reader *r)
+{
+    struct vsim_job *j = container_of(r, struct vsim_job, reader);
+    end_attempt(j);
+    exec_job_wake(&j->deferred);
+}
+
+static bool walk_anywhere(struct errand *e, uint32_t budget_us)
+{
+    return vector_plan_step_detached(container_of(e, struct vsim_job, errand)->search.plan,
+                                     budget_us);
+}
+
+static bool search_at_home(struct errand *e, uint32_t budget_us)
+{
+    return vset_search_step(&container_of(e, struct vsim_job, errand)->search, budget_us);
+}
+
+static void on_errand_done(struct errand *e)
+{
+    exec_job_wake(&container_of(e, struct vsim_job, errand)->deferred);
+}
+
+static void defer(struct exec *x, struct vsim_job *j, bool walks)
+{
+    struct vset *s = j->search.set;
+    if (j->reader.link == NULL) {
+        j->reader = (struct vset_reader){s->readers, &s->readers, on_set_freed};
+        if (s->readers != NULL) s->readers->link = &j->reader.next;
+        s->readers = &j->reader;
+    }
+    j->errand =
+        (struct errand){.step = walks ? walk_anywhere : search_at_home, .done = on_errand_done};
+    errand_begin(x->shard, &j->errand, walks);
+    exec_defer(x, &j->deferred);
+}
+
+/* Returns false if it has replied instead. */
+static bool begin_attempt(struct exec *x, struct vsim_job *j, struct vset *s)
+{
+    struct vsim *v = &j->vsim;
+    struct embedding *vector = &v->query.vector;
+    uint32_t at = 2;
+    end_attempt(j);
+    *v = (struct vsim){.query.count = DEFAULT_COUNT, .epsilon = 1, .arena = &j->arena};
+    if (s != NULL && (!parse_target(x, s, &at, vector) || !parse_options(x, at, v))) return false;
+    if (s == NULL || v->traces) {
+        if (exec_claim(x)) s == NULL ? reply_array(x->reply, 0) : reply_trace(x, s, &v->query);
+        return false;
+    }
+    vector->data = keep(&j->arena, bytes_view(vector->data, embedding_bytes(&s->shape))).data;
+    vset_search_begin(&j->search, s, &v->query);
+    j->attempts++;
+    return true;
+}
+
+/* Returns false if the job is deferred. */
+static bool search_some(struct exec *x, struct vsim_job *j, bool begins)
+{
+    bool may_defer = exec_may_defer(x) && j->attempts < ATTEMPTS_MAX;
+    bool walks = begins && j->search.stage == SEARCH_ASKS;
+    if (walks && may_defer && errands_are_wanted(x->shard) && vset_search_detach(&j->search)) {
+        defer(x, j, true);
+        return false;
+    }
+    if (vset_search_step(&j->search, !may_defer ? UINT32_MAX
+                                     : begins   ? FIRST_RUN_US
+                                                : RESCORING_US)) {
+        defer(x, j, false);
+        return false;
+    }
+    if (walks) errands_note_costly(x->shard);
+    return true;
+}
+
+/* Returns false if the job is deferred. */
+static bool advance(struct exec *x, struct vsim_job *j, struct vset *s)
+{
+    bool begins = s == NULL || s != j->search.set;
+    if (!begins && errand_is_under_way(&j->errand)) {
+        exec_defer(x, &j->deferred);
+        return false;
+    }
+    if (!begins && !search_some(x, j, false)) return false;
+    if (begins || !vset_search_is_current(&j->search)) {
+        if (!begin_attempt(x, j, s)) return true;
+        if (!search_some(x, j, true)) return false;
+    }
+    const struct nearest *best = &j->search.best;
+    uint32_t count = best->count;
+    while (count > 0 && score_of(best->items[count - 1]) < 1 - j->vsim.epsilon)
+        count--;
+    if (exec_claim(x)) reply_elements(x, s, &j->vsim, best->items, count);
+    return true;
+}
+
 void vset__run_vsim(struct exec *x)
 {
-    struct vsim v = {.query.count = DEFAULT_COUNT, .epsilon = 1};
+    struct vsim_job *j = (struct vsim_job *)exec_deferred(x);
     struct vset *s;
-    struct nearest best;
-    uint32_t at = 2;
+    bool first_run = j == NULL;
     if (!vset__read(x, &s)) return;
-    if (s == NULL) {
-        reply_array(x->reply, 0);
-        return;
+    if (first_run) {
+        j = mem_zalloc(MEM_EXEC, sizeof *j);
+        j->deferred = (struct exec_job){.release = release, .shard = x->shard};
+        arena_init(&j->arena);
     }
-    if (!parse_target(x, s, &at, &v.query.vector) || !parse_options(x, at, &v)) return;
-    if (v.traces) {
-        reply_trace(x, s, &v.query);
-        return;
-    }
-    vset_similar(s, &v.query, &best);
-    while (best.count > 0 && score_of(best.items[best.count - 1]) < 1 - v.epsilon)
-        best.count--;
-    reply_elements(x, s, &v, best.items, best.count);
-    nearest_free(&best);
+    if (advance(x, j, s) && first_run) release(&j->deferred);
 }
 
 /* ---- VLINKS */
@@ -170,13 +304,15 @@ static void reply_neighbours(struct exec *x, struct vset *s, const struct vsim *
                              const struct vset_element *e)
 {
     const struct vset_query q = {.vector = e->vector, .count = s->shape.m + 1};
-    struct nearest best;
+    struct vset_search search;
+    struct nearest *best = &search.best;
     uint32_t count = 0;
-    vset_similar(s, &q, &best);
-    for (uint32_t i = 0; i < best.count; i++)
-        if ((uint32_t)best.items[i] != e->number) best.items[count++] = best.items[i];
-    reply_elements(x, s, v, best.items, count);
-    nearest_free(&best);
+    vset_search_begin(&search, s, &q);
+    (void)vset_search_step(&search, UINT32_MAX);
+    for (uint32_t i = 0; i < best->count; i++)
+        if ((uint32_t)best->items[i] != e->number) best->items[count++] = best->items[i];
+    reply_elements(x, s, v, best->items, count);
+    vset_search_end(&search);
 }
 
 void vset__run_vlinks(struct exec *x)

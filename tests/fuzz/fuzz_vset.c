@@ -31,11 +31,12 @@ static void as_effects(struct bytes effects)
     assert(value_digest(copy) == value_digest(r));
     if (value_len(r) > 0) {
         struct vset *s = vset_of(engine_value_of(r));
-        struct nearest best;
-        vset_similar(s, &(struct vset_query){.vector = vset_by_rank(s, 0)->vector, .count = 1},
-                     &best);
-        assert(best.count == 1);
-        nearest_free(&best);
+        const struct vset_query query = {.vector = vset_by_rank(s, 0)->vector, .count = 1};
+        struct vset_search search;
+        vset_search_begin(&search, s, &query);
+        (void)vset_search_step(&search, UINT32_MAX);
+        assert(search.best.count == 1);
+        vset_search_end(&search);
     }
     record_free(copy);
     record_free(r);

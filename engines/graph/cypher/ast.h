@@ -249,6 +249,7 @@ struct statement {
     ARRAY(struct symbol *) parameters;
     struct exprs subqueries;
     uint32_t slot_count;
+    bool calls_procedure;
 };
 
 /* `CYPHER a=1 b='x'` in front of a statement. */

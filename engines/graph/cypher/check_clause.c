@@ -140,6 +140,7 @@ static void check_procedure(struct checker *k, struct clause *c)
     declare_items(k, c);
     check__expr(k, c->where, GV_BIT(GV_BOOL));
     c->writes = c->procedure->writes;
+    k->statement->calls_procedure = true;
 }
 
 static void check_call(struct checker *k, struct clause *c)

@@ -247,6 +247,11 @@ bool gquery_writes(const struct gquery *q)
     return q->statement != NULL && q->statement->statement.query->writes;
 }
 
+bool gquery_needs_only_version(const struct gquery *q)
+{
+    return q->plan != NULL && !gquery_writes(q) && !q->statement->statement.calls_procedure;
+}
+
 bool gquery_was_cached(const struct gquery *q)
 {
     return q->was_cached;

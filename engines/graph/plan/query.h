@@ -50,6 +50,9 @@ struct gctx *gquery_context(struct gquery *q); /* its `error` after GQUERY_FAILE
 
 /* From GQUERY_PARSED on. No columns: there is no RETURN. */
 bool gquery_writes(const struct gquery *q);
+/* True if the rest of it reads nothing but its transaction's version, so that any thread may run it. A procedure may read the
+ * full-text and vector indexes, which have no versions. */
+bool gquery_needs_only_version(const struct gquery *q);
 bool gquery_was_cached(const struct gquery *q);
 uint32_t gquery_column_count(const struct gquery *q);
 struct bytes gquery_column(const struct gquery *q, uint32_t index);

@@ -180,6 +180,7 @@ struct vector_plan {
 
     enum { PLAN_SCANS, PLAN_WALKS, PLAN_SPREADS, PLAN_HAS_WALKED } stage;
     struct walk walk;
+    struct vectors *guest; /* For a detached walk: what it needs of its member. */
     struct nearest within;
     uint32_t epoch, at;
     uint64_t passing; /* about how many may be found */

@@ -254,6 +254,35 @@ bool vector_plan_step(struct vectors *v, struct vector_plan *p, uint32_t budget_
     return false;
 }
 
+/* ---- walks on another thread */
+
+bool vector_plan_detach(const struct vectors *v, struct vector_plan *p)
+{
+    if (p->stage != PLAN_WALKS) return false;
+    p->guest = mem_alloc(MEM_ENGINE, sizeof *p->guest);
+    *p->guest = (struct vectors){.opts = v->opts,
+                                 .graph = v->graph,
+                                 .codec = v->codec,
+                                 .store = v->store,
+                                 .floats_width = v->floats_width,
+                                 .few = v->few};
+    return true;
+}
+
+bool vector_plan_step_detached(struct vector_plan *p, uint32_t budget_us)
+{
+    return vector_plan_step(p->guest, p, budget_us);
+}
+
+void vector_plan_stop_detached(struct vector_plan *p)
+{
+    if (p->guest == NULL) return;
+    vector_plan_stop(p->guest, p);
+    seen_free(&p->guest->spare);
+    mem_free(MEM_ENGINE, p->guest, sizeof *p->guest);
+    p->guest = NULL;
+}
+
 /* ---- what the members tell each other */
 
 bool vector_plan_failed(const struct vector_plan *p)

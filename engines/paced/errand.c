@@ -1,0 +1,194 @@
+/* engines/paced/errand.c: one list of errands for the process. Every shard takes slices from it between its commands: of its own
+ * errands, and of shared ones once it has been woken to help. An errand stays with the shard that ran its first slice, whose cache
+ * has its data. */
+#include "engines/paced/errand.h"
+
+#include <pthread.h>
+
+#include "shard/base/cpu.h"
+#include "shard/exec/engines.h"
+#include "shard/exec/shard.h"
+
+/* A costly read that begins so soon after another one has waited for it. */
+#define BACK_TO_BACK_NS 20000u
+/* An errand runs without interruption for so many slices. After that, it takes turns. */
+#define FIRST_SLICES 40u
+
+struct engine_state {
+    struct engine_state *next;
+    struct engine_host *host;
+    const struct shard *shard;
+    bool helps;         /* It will look at the list again. This and `next` are under the lock. */
+    uint32_t under_way; /* Errands that are at home here. */
+    uint32_t shared;    /* Those of them that are shared. */
+    uint64_t costly_end_ticks;
+};
+
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+static struct engine_link errands = {&errands, &errands};
+static struct engine_state *states; /* By the index of their shard. */
+static uint32_t cpus;
+
+/* ---- the list; its lock is held */
+
+static struct errand *errand_at(struct engine_link *link)
+{
+    return container_of(link, struct errand, link);
+}
+
+static void append(struct errand *e)
+{
+    e->link = (struct engine_link){.next = &errands, .prev = errands.prev};
+    e->link.prev->next = errands.prev = &e->link;
+}
+
+static void unlink_errand(struct errand *e)
+{
+    e->link.next->prev = e->link.prev;
+    e->link.prev->next = e->link.next;
+}
+
+static void end(struct errand *e)
+{
+    unlink_errand(e);
+    e->home->under_way--;
+    e->home->shared -= e->is_shared;
+    e->home = NULL;
+}
+
+/* Threads beyond the number of CPUs share a CPU with one of the first. */
+static void call_helper(const struct engine_state *home)
+{
+    struct engine_state *s = states;
+    while (s != NULL && (s == home || s->helps || s->shard->shared != home->shard->shared))
+        s = s->next;
+    if (s == NULL || s->shard->index >= cpus) return;
+    s->helps = true;
+    engine_rouse(s->host);
+}
+
+static bool may_run(const struct engine_state *s, const struct errand *e)
+{
+    if (e->is_done || e->runner != NULL) return !e->is_done && e->runner == s;
+    return e->home == s || (e->is_shared && e->home->shard->shared == s->shard->shared);
+}
+
+/* Returns a finished errand of this shard, or else one to run a slice of, or NULL. */
+static struct errand *choose(const struct engine_state *s)
+{
+    struct errand *chosen = NULL;
+    for (struct engine_link *l = errands.next; l != &errands; l = l->next) {
+        struct errand *e = errand_at(l);
+        if (e->is_done && e->home == s) return e;
+        if (may_run(s, e) && (chosen == NULL || (e->runner == s && e->slices < FIRST_SLICES)))
+            chosen = e;
+    }
+    return chosen;
+}
+
+/* ---- at home */
+
+void errand_begin(struct shard *home, struct errand *e, bool is_shared)
+{
+    struct engine_state *s = engine_state_on(home, &paced_engine);
+    assert(!errand_is_under_way(e));
+    *e = (struct errand){.step = e->step, .done = e->done, .home = s, .is_shared = is_shared};
+    s->shared += is_shared;
+    pthread_mutex_lock(&lock);
+    append(e);
+    if (s->under_way++ > 0 && is_shared) call_helper(s);
+    pthread_mutex_unlock(&lock);
+    engine_wake(s->host);
+}
+
+void errand_cancel(struct errand *e)
+{
+    for (uint32_t spins = 0; errand_is_under_way(e); reactor_pause(&spins)) {
+        pthread_mutex_lock(&lock);
+        e->is_done = true;
+        if (!e->is_in_step) end(e);
+        pthread_mutex_unlock(&lock);
+    }
+}
+
+bool errands_are_wanted(const struct shard *shard)
+{
+    const struct engine_state *s = engine_state_on(shard, &paced_engine);
+    return s != NULL && shard->count > 1 && cpus > 1 &&
+           (s->shared > 0 ||
+            clock_ticks_to_ns(clock_ticks() - s->costly_end_ticks) < BACK_TO_BACK_NS);
+}
+
+void errands_note_costly(const struct shard *shard)
+{
+    struct engine_state *s = engine_state_on(shard, &paced_engine);
+    if (s != NULL) s->costly_end_ticks = clock_ticks();
+}
+
+/* ---- on any shard */
+
+/* The lock is held before and after, but not during the slice. */
+static void run_slice(struct engine_state *s, struct errand *e, uint32_t budget_us)
+{
+    e->runner = s;
+    e->is_in_step = true;
+    e->slices++;
+    unlink_errand(e);
+    append(e);
+    pthread_mutex_unlock(&lock);
+    bool more = e->step(e, budget_us);
+    pthread_mutex_lock(&lock);
+    e->is_in_step = false;
+    e->is_done |= !more;
+    if (e->is_done && e->home != s) engine_rouse(e->home->host);
+}
+
+bool errands__work(struct engine_state *s, uint32_t budget_us)
+{
+    pthread_mutex_lock(&lock);
+    struct errand *e = choose(s);
+    s->helps = e != NULL;
+    if (e != NULL && !e->is_done) run_slice(s, e, budget_us);
+    bool ends = e != NULL && e->is_done && e->home == s;
+    if (ends) end(e);
+    pthread_mutex_unlock(&lock);
+    if (ends) e->done(e);
+    return e != NULL;
+}
+
+void errands__init(void)
+{
+    cpu_set_t set;
+    cpus = cpu_usable(&set);
+}
+
+struct engine_state *errands__open(struct engine_host *host)
+{
+    struct engine_state *s = mem_alloc(MEM_ENGINE, sizeof *s), **link = &states;
+    pthread_mutex_lock(&lock);
+    while (*link != NULL && (*link)->shard->index < engine_shard(host)->index)
+        link = &(*link)->next;
+    *s = (struct engine_state){.next = *link, .host = host, .shard = engine_shard(host)};
+    *link = s;
+    pthread_mutex_unlock(&lock);
+    return s;
+}
+
+/* What it has begun for other shards goes back to them. */
+void errands__close(struct engine_state *s)
+{
+    struct engine_state **link = &states;
+    assert(s->under_way == 0);
+    pthread_mutex_lock(&lock);
+    while (*link != s)
+        link = &(*link)->next;
+    *link = s->next;
+    for (struct engine_link *l = errands.next; l != &errands; l = l->next) {
+        struct errand *e = errand_at(l);
+        if (e->runner != s) continue;
+        e->runner = e->home;
+        engine_rouse(e->home->host);
+    }
+    pthread_mutex_unlock(&lock);
+    mem_free(MEM_ENGINE, s, sizeof *s);
+}
