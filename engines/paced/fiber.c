@@ -19,6 +19,14 @@
 #define ARRIVED(...) ((void)0)
 #endif
 
+/* ThreadSanitizer keeps a call stack for each fiber, so that one can go on in another thread. */
+#ifdef __SANITIZE_THREAD__
+#include <sanitizer/tsan_interface.h>
+#define TSAN(statement) statement
+#else
+#define TSAN(statement) ((void)0)
+#endif
+
 /* Address space, of which a usual query touches a few pages. PLAN_OPERATORS_MAX operators with an expression of
  * CYPHER_HEIGHT_MAX on top fit several times. */
 #define STACK_BYTES ((size_t)32 << 20)
@@ -33,6 +41,7 @@ struct fiber {
     void *inside_frames, *outside_frames;
     const void *outside_stack;
     size_t outside_bytes;
+    void *inside_context, *outside_context; /* For ThreadSanitizer. */
 };
 
 static _Thread_local struct fiber *starting; /* makecontext() passes no pointers */
@@ -49,12 +58,14 @@ struct fiber *fiber_new(void (*main)(void *arg), void *arg)
     madvise(stack, STACK_BYTES, MADV_NOHUGEPAGE);
     struct fiber *f = mem_alloc(MEM_EXEC, sizeof *f);
     *f = (struct fiber){.main = main, .arg = arg, .stack = stack};
+    TSAN(f->inside_context = __tsan_create_fiber(0));
     return f;
 }
 
 void fiber_free(struct fiber *f)
 {
     if (f == NULL) return;
+    TSAN(__tsan_destroy_fiber(f->inside_context));
     munmap(f->stack, STACK_BYTES);
     mem_free(MEM_EXEC, f, sizeof *f);
 }
@@ -83,6 +94,8 @@ void fiber_resume(struct fiber *f)
 {
     if (_setjmp(f->outside) == 0) {
         LEAVING(&f->outside_frames, f->stack, STACK_BYTES);
+        TSAN(f->outside_context = __tsan_get_current_fiber());
+        TSAN(__tsan_switch_to_fiber(f->inside_context, 0));
         if (!f->started) start(f);
         _longjmp(f->inside, 1);
     }
@@ -93,6 +106,7 @@ void fiber_suspend(struct fiber *f)
 {
     if (_setjmp(f->inside) == 0) {
         LEAVING(&f->inside_frames, f->outside_stack, f->outside_bytes);
+        TSAN(__tsan_switch_to_fiber(f->outside_context, 0));
         _longjmp(f->outside, 1);
     }
     ARRIVED(f->inside_frames, &f->outside_stack, &f->outside_bytes);

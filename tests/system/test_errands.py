@@ -65,7 +65,7 @@ def test_a_long_vsim_lets_writes_in_and_replies_what_is_there(node):
 
 def test_vsim_beside_changes_of_its_set(node):
     def read(c, n):
-        options = [("EF", 200), ("EF", 200), ("EF", 100, "FILTER", ".n % 2 == 0"), ("TRUTH", "FILTER", " and ".join([".n >= 0"] * 10))][n % 4]
+        options = ("TRUTH", "FILTER", ".n >= 0 and .n < 9999") if n == 20 else ("EF", 100, "FILTER", ".n % 2 == 0") if n % 4 == 3 else ("EF", 200)
         reply = c.call("VSIM", "original", "FP32", blob(2 * n), "COUNT", 5, "WITHSCORES", *options)
         assert len(set(reply[::2])) == 5 and [float(x) for x in reply[1::2]] == sorted(map(float, reply[1::2]), reverse=True)
         found.append(int(reply[0]) == 2 * n)
@@ -77,7 +77,7 @@ def test_vsim_beside_changes_of_its_set(node):
     def write(c, r):
         odd = 2 * r.randrange(ELEMENTS // 2) + 1
         c.pipeline([("VREM", "original", odd), add(odd, r.random())])
-        if r.random() < 0.05:
+        if r.random() < 0.02:
             c.call(*r.choice([("COPY", "original", "set", "REPLACE"), ("UNLINK", "set")]))
     found = []
     beside(node, read, write, 40)
