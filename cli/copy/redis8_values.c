@@ -56,7 +56,7 @@ static bool rewrite_suggestions(struct rdb_in *in, struct buf *out)
 
 /* ---- vector sets */
 
-enum { EFFECT_SHAPE = 1, EFFECT_PUT };
+enum { EFFECT_SHAPE = 1, EFFECT_PUT, EFFECT_ATTRIBUTES };
 enum { QUANT_F32, QUANT_INT8, QUANT_BIN };
 enum { HAS_PROJECTION = 1, HAS_ATTRIBUTES = 2 };
 #define DIM_MAX 32768u
@@ -97,6 +97,15 @@ static bool take_element(struct rdb_in *in, struct vector_set *s)
     return true;
 }
 
+/* The only attributes that a snapshot has apart from their element are the links of Moon's graph. */
+static bool skip_links(struct rdb_in *in)
+{
+    struct bytes text;
+    uint32_t len;
+    return rdb_take_u32(in, &len) && rdb_take(in, len, &text) && rdb_take_u32(in, &len) &&
+           rdb_take(in, len, &text);
+}
+
 /* A snapshot puts each element once. False: it holds an effect that this moonctl does not know. */
 static bool take_effects(struct vector_set *s)
 {
@@ -104,8 +113,9 @@ static bool take_effects(struct vector_set *s)
     bool ok = true;
     rdb_in_init(&in, buf_bytes(&s->effects));
     for (uint8_t kind; ok && in.at < in.end && rdb_take_byte(&in, &kind);)
-        ok = kind == EFFECT_SHAPE ? take_bytes(&in, &s->shape, sizeof s->shape)
-                                  : kind == EFFECT_PUT && take_element(&in, s);
+        ok = kind == EFFECT_SHAPE        ? take_bytes(&in, &s->shape, sizeof s->shape)
+             : kind == EFFECT_ATTRIBUTES ? skip_links(&in)
+                                         : kind == EFFECT_PUT && take_element(&in, s);
     rdb_in_free(&in);
     return ok && s->shape.dim > 0 && s->shape.dim <= DIM_MAX && s->shape.input_dim <= DIM_MAX &&
            s->shape.m >= M_MIN;

@@ -2,6 +2,7 @@
 #include "engines/vset/effects.h"
 
 #include "engines/cdc/json.h"
+#include "engines/vset/links.h"
 #include "engines/vset/vset.h"
 
 #include "shard/base/assert.h"
@@ -58,9 +59,10 @@ static void add_element(struct buf *out, const struct vset *s, const struct vset
 
 static bool save(struct engine_value *v, struct engine_cursor *cursor, struct buf *out)
 {
-    const struct vset *s = vset_of(v);
+    struct vset *s = vset_of(v);
     uint64_t *next = &cursor->at[0], *end = &cursor->at[1];
     if ((*next == 0 || out->len == 0) && s->shape.dim != 0) vset_effect_shape(out, &s->shape);
+    if (cursor->frozen && vset_links_save(s, &cursor->at[2], out)) return true;
     if (*next == 0) *end = s->slots_count;
     if (*next == *end) return false;
     struct vset_element *e = vset_at(s, (uint32_t)(*next)++);
@@ -73,6 +75,7 @@ static void freeze(struct engine_value *v, bool on)
 {
     vset_of(v)->frozen = on;
     vset_of(v)->epoch += on;
+    vset_of(v)->frozen_count = (uint32_t)vset_of(v)->names.count;
 }
 
 static void save_before_change(struct vset *s, struct vset_element *e)
@@ -171,6 +174,7 @@ static enum rc apply_to_element(struct vset *s, uint8_t kind, struct bytes *in)
         return vset_try_put(s, e, name, &vector, attributes) ? RC_OK : RC_NOMEM;
     case EFFECT_ATTRIBUTES:
         if (!take_text(in, &attributes)) return RC_CORRUPT;
+        if (e == NULL && bytes_equal(name, VSET_LINKS_NAME)) vset_links_take(s, attributes);
         return e == NULL || vset_try_set_attributes(s, e, attributes) ? RC_OK : RC_NOMEM;
     case EFFECT_REMOVE:
         if (e != NULL) vset_remove(s, e);
@@ -216,6 +220,10 @@ static bool as_json(struct bytes effect, struct buf *out)
     for (uint8_t kind; take_copy(&effect, &kind, 1);) {
         if (kind == EFFECT_SHAPE && take_shape(&effect, &shape)) continue;
         if (kind < EFFECT_PUT || kind > EFFECT_REMOVE || !take_text(&effect, &text)) return false;
+        if (kind == EFFECT_ATTRIBUTES && bytes_equal(text, VSET_LINKS_NAME)) {
+            if (!take_text(&effect, &text)) return false;
+            continue;
+        }
         buf_addf(out, "{\"op\":\"%s\",\"element\":", verbs[kind]);
         cdc_json_bytes(out, text);
         if (kind != EFFECT_REMOVE) {

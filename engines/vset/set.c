@@ -1,5 +1,7 @@
 #include "engines/vset/set.h"
 
+#include "engines/search/vector/saved.h"
+#include "engines/vset/links.h"
 #include "shard/base/assert.h"
 
 #define ELEMENTS_MAX (1u << 29)
@@ -70,7 +72,9 @@ static struct vectors *index_new(struct vset *s)
         .blob_of = vset_index_source,
         .ctx = s,
     };
-    return vectors_new(&opts);
+    struct vectors *index = vectors_new(&opts);
+    vectors_hold(index, s->links.records.len > 0);
+    return index;
 }
 
 bool vset_index_next(struct vset *s)
@@ -90,7 +94,7 @@ bool vset_work(struct engine_value *v, uint32_t budget_us)
     if (s->index != NULL && vectors_work(s->index, budget_us)) return true;
     while (given < PUTS_PER_SLICE && vset_index_next(s))
         given++;
-    return given > 0;
+    return given > 0 || vset_links_restore(s);
 }
 
 /* ---- memory of elements */
@@ -182,6 +186,7 @@ static bool insert(struct vset *s, struct vset_element *e)
         s->first_free = (uint32_t)(s->slots[e->number] >> 1);
     else
         s->slots_count++;
+    s->links.missing -= s->links.missing > 0;
     return true;
 }
 
@@ -226,6 +231,7 @@ struct engine_value *vset_create(void)
     struct vset *s = mem_zalloc(MEM_ENGINE, sizeof *s);
     bptree_init(&s->names);
     buf_init(&s->signs, MEM_ENGINE);
+    buf_init(&s->links.records, MEM_ENGINE);
     return &s->value;
 }
 
@@ -244,6 +250,7 @@ bool vset_free_slice(struct engine_value *v, uint32_t max)
     }
     mem_free(MEM_ENGINE, s->slots, s->slots_cap * sizeof *s->slots);
     buf_free(&s->signs);
+    vset_links_drop(s);
     mem_free(MEM_ENGINE, s, sizeof *s);
     return true;
 }

@@ -37,6 +37,11 @@ struct vset {
     uint32_t indexed, index_freed;
     uint32_t epoch; /* how often it was frozen */
     bool frozen;
+    uint32_t frozen_count; /* Its elements at that time. */
+    struct {               /* Saved links that wait for their elements (links.h). */
+        struct buf records;
+        uint32_t linked, missing;
+    } links;
     uint64_t with_attributes;
     size_t elements_bytes;
 };

@@ -14,7 +14,7 @@ import redis
 from moonlib.resp import ReplyError, parse
 from moonlib.server import ROOT, start_moon
 from moonlib.slots import key_on
-from moonlib.together import until
+from moonlib.together import until, until_at_rest
 
 FIXTURES = Path(ROOT, "tests/fixtures")
 DEBUG = ["--enable-debug-command", "yes"]
@@ -285,6 +285,40 @@ def test_a_dump_is_read_back(tmp_path):
     with start_moon(shards=3, folder=str(tmp_path), args=DEBUG) as node, node.client(resp=3) as c:
         assert state(c) == was
         until(lambda: c.call("VINFO", HERE)[b"indexed"] == 1000)
+
+
+def links_of(c, key, elements):
+    return [{*levels[-1]} for levels in c.pipeline([("VLINKS", key, n) for n in elements])]
+
+
+@pytest.mark.parametrize("way", ["dump", "checkpoint", "sync"])
+def test_links_come_back(tmp_path, way):
+    """Most elements were added twice, so a graph that is built anew has other links. A link to a removed element becomes another."""
+    def same_links(copy):
+        return sum(a >= b for a, b in zip(links_of(copy, HERE, sample), was, strict=True)) > 0.9 * len(sample)
+    sample, appendonly = range(0, 2400, 40), "yes" if way == "checkpoint" else "no"
+    with start_moon(shards=2, folder=str(tmp_path), appendonly=appendonly) as node, node.client() as c:
+        for numbers in range(2400), random.Random(1).sample(range(2400), 1800):
+            c.pipeline([("VADD", HERE, "FP32", blob(n + len(numbers), 8), n, "M", 4, "EF", 10) for n in numbers])
+        until_at_rest(node.pid)
+        was = links_of(c, HERE, sample)
+        if way == "sync":
+            with start_moon() as other, other.client() as replica:
+                replica.call("REPLICAOF", "127.0.0.1", node.port)
+                until(lambda: info(replica, "master_link_status") == "up" and same_links(replica))
+            return
+        c.call("SAVE" if way == "dump" else "BGREWRITEAOF")
+        until(lambda: info(c, "aof_rewrite_in_progress") == "0" == info(c, "aof_rewrite_scheduled"))
+        c.call("VREM", HERE, 1)
+    with start_moon(shards=3, folder=str(tmp_path), appendonly=appendonly) as node, node.client() as c:
+        until(lambda: same_links(c))
+
+
+def test_links_of_version_2_still_open(tmp_path):
+    shutil.copy(FIXTURES / "vset-links-v2/dump.rdb", tmp_path)
+    with start_moon(folder=str(tmp_path)) as node, node.client() as c:
+        assert c.call("VCARD", "set") == 2100
+        until(lambda: links_of(c, "set", [0]) == [set((FIXTURES / "vset-links-v2/links-of-0").read_bytes().split())])
 
 
 @pytest.mark.parametrize("form, appendonly", [("logged", "yes"), ("dumped", "no")])
