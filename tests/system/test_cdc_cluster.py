@@ -1,4 +1,5 @@
 """One change stream for a cluster: a consumer's copy stays equal whatever happens to the groups."""
+import collections
 import json
 import random
 import shutil
@@ -26,7 +27,7 @@ class Consumer(threading.Thread):
         super().__init__(daemon=True)
         self.source, self.slot, self.cursor, self.error, self.ends, self.events = Anywhere(servers), slot, f"@{slot}", None, False, 0
         self.copy = start_moon(args=["--enable-debug-command", "yes"])
-        self.client, self.ticks = self.copy.client(), {}
+        self.client, self.ticks, self.seen = self.copy.client(), {}, collections.deque(maxlen=20000)
 
     def __enter__(self):
         return self
@@ -54,7 +55,12 @@ class Consumer(threading.Thread):
         self.source.routes.clear()
         self.cursor, *events = self.source.call("CDC.READ", "*", self.cursor, "LIMIT", 2000, "FORMAT", "RESP")
         for event in events:
-            self.apply(*event)
+            self.seen.append(event)
+            try:
+                self.apply(*event)
+            except ReplyError as error:
+                related = [f"{one!r:.300}" for one in self.seen if one[3][1:2] == event[3][1:2] or one[3][0].startswith(b"FLUSH")]
+                raise AssertionError("\n".join([str(error), *related[-12:]])) from error
         self.events += len(events)
         self.source.call("CDC.SLOT", "ADVANCE", self.slot, self.cursor)
         return events

@@ -126,11 +126,17 @@ def discard(s, count):
         count -= taken
 
 
+def limit_memory(node, client):
+    if b"mem_allocator:jemalloc" not in client.call("INFO", "memory"):
+        pytest.skip("a sanitizer needs its address space")
+    resource.prlimit(node.pid, resource.RLIMIT_DATA, (400 << 20, 400 << 20))
+
+
 def test_replies_behind_a_backlog_do_not_gather_in_one_buffer():
     """One buffer would be copied each time it doubles, and would need three times its size meanwhile."""
     value, count = b"v" * (1 << 20), 200
     with start_moon(shards=1) as node, node.client() as c:
-        resource.prlimit(node.pid, resource.RLIMIT_DATA, (400 << 20, 400 << 20))
+        limit_memory(node, c)
         c.call("SET", "big", value)
         socks = [write_all(node, encode(["GET", "big"]) * count) for _ in range(2)]
         until(lambda: used_by_clients(c) > 90 << 20)
@@ -148,7 +154,7 @@ def test_of_little_memory_those_who_do_not_read_get_no_more_than_a_share(shards)
     """A quarter of what the process may have. They wait, others go on, and each is served to its end when it reads."""
     value, count = b"v" * (1 << 20), 200
     with start_moon(shards=shards) as node, node.client() as c:
-        resource.prlimit(node.pid, resource.RLIMIT_DATA, (400 << 20, 400 << 20))
+        limit_memory(node, c)
         c.call("SET", "big", value)
         socks = [write_all(node, encode(["GET", "big"]) * count) for _ in range(2)]
         until(lambda: used_by_clients(c) > 90 << 20)
