@@ -155,8 +155,16 @@ static bool take_reply(struct run *r, const struct resp_value *reply)
     return true;
 }
 
+static bool says(const struct run *r, const char *word, uint64_t *number_out)
+{
+    struct bytes text = bytes_of(r->error);
+    return bytes_is(fields_cut(&text, ' '), word) &&
+           (number_out == NULL || num_parse_u64(text, number_out));
+}
+
 /* Sends CDC.PART to a member. Returns false with the reason in r->error. A pooled connection may
- * be dead, so the request is then retried on another. */
+ * be dead, or be fenced since the member refused a request on it (node/proxy/peer.c). The request
+ * is then retried on another. */
 static bool ask(struct run *r, uint16_t member, const char *verb, uint64_t number)
 {
     struct topo_id id = r->map->nodes[member].info.id;
@@ -169,18 +177,13 @@ static bool ask(struct run *r, uint16_t member, const char *verb, uint64_t numbe
         add_request(r, l, verb, number);
         bool answered = link_send(l) && link_read(l, &reply),
              ok = answered && take_reply(r, &reply);
-        was_idle &= l->failure == LINK_CLOSED;
-        free_link(answered ? swap_idle(id, l) : l);
-        if (answered) return ok;
+        bool is_fenced = answered && !ok && says(r, "RESEND", NULL);
+        was_idle &= is_fenced || l->failure == LINK_CLOSED;
+        free_link(answered && !is_fenced ? swap_idle(id, l) : l);
+        if (answered && !is_fenced) return ok;
+        (void)snprintf(r->error, sizeof r->error, ERR_UNREACHED);
     }
     return false;
-}
-
-static bool says(const struct run *r, const char *word, uint64_t *number_out)
-{
-    struct bytes text = bytes_of(r->error);
-    return bytes_is(fields_cut(&text, ' '), word) &&
-           (number_out == NULL || num_parse_u64(text, number_out));
 }
 
 static bool may_pass(const struct run *r)

@@ -80,7 +80,7 @@ static const char *follow_arrival(struct cdc_job *job)
     if (s == NULL || !s->of_cluster)
         return "ERR the target group has too many CDC slots, or one with the same name as a "
                "cluster-wide slot: drop it first";
-    job->ticket = ticker_note_arrival(source->group, source->tick);
+    job->ticket = ticker_note_arrival(source->group, source->tick, s->born == 0);
     return NULL;
 }
 

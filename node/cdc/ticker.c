@@ -29,7 +29,7 @@ static struct {
     uint64_t written_time;       /* Time of the last tick that had writes before it. */
     uint64_t calm_from, calm_to; /* The last long idle period between two ticks with writes. */
     bool changed, urgent;
-    uint32_t after_group;
+    uint32_t after_group, after_ticks; /* So many of the next ticks name that source. */
     uint64_t after_time;
     /* Worker 0 uses these fields. */
     struct timer timer;
@@ -56,11 +56,13 @@ uint64_t ticker_note_change(bool urgent)
     return ticker.made + 1;
 }
 
-uint64_t ticker_note_arrival(uint32_t group, uint64_t time)
+uint64_t ticker_note_arrival(uint32_t group, uint64_t time, bool begins_slot)
 {
     ticker.after_group = group;
     ticker.after_time = time;
-    return ticker_note_change(true);
+    /* A new CDC slot starts after its first tick, so its consumer sees only the second. */
+    ticker.after_ticks = begins_slot ? 2 : 1;
+    return ticker_note_change(true) + ticker.after_ticks - 1;
 }
 
 static bool is_written(void)
@@ -172,8 +174,9 @@ static struct cdc_tick next_tick(const struct worker *w, struct buf *state)
     }
     if (ticker.changed) cdc_group_encode(state);
     if (ticker.changed) ticker.newest.oldest = cdc_group_oldest();
-    ticker.changed = ticker.urgent = false;
-    ticker.after_time = ticker.after_group = 0;
+    ticker.changed = false;
+    ticker.urgent = ticker.after_ticks > 0 && --ticker.after_ticks > 0;
+    if (!ticker.urgent) ticker.after_time = ticker.after_group = 0;
     ticker.newest.ticket = ++ticker.made;
     ticker.newest.time = cdc_group.last.time;
     tap_shards(cdc_group.slots_count > 0);
@@ -233,10 +236,14 @@ static void follow_office(void)
 {
     uint64_t office = flow_office();
     if (office == ticker.office) return;
-    if (ticker.office != 0) ticker.confirmed = ticker.lost = ++ticker.made;
+    if (ticker.office != 0) {
+        /* Tickets have been given out for up to two more ticks. */
+        ticker.confirmed = ticker.lost = ticker.made += 2;
+        ticker.after_time = ticker.after_group = ticker.after_ticks = 0;
+    }
     ticker.office = office;
     ticker.term = ticker.confirmed_time = ticker.awaited.ticket = ticker.newest.ticket = 0;
-    ticker.confirmed_oldest = ticker.written_time = ticker.after_time = ticker.after_group = 0;
+    ticker.confirmed_oldest = ticker.written_time = 0;
 }
 
 static void confirm(void)

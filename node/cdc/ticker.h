@@ -20,8 +20,9 @@ bool ticker_leads(void);
 /* Notes that the CDC slots have changed, and returns the ticket of the tick that will log it.
  * Unless `urgent`, that may take up to a second. */
 uint64_t ticker_note_change(bool urgent);
-/* Makes the next tick depend on tick `time` of another group, and returns its ticket. */
-uint64_t ticker_note_arrival(uint32_t group, uint64_t time);
+/* Makes the next tick depend on tick `time` of another group, and returns its ticket. If the
+ * move begins a CDC slot here, it is the tick after the next. */
+uint64_t ticker_note_arrival(uint32_t group, uint64_t time, bool begins_slot);
 /* Returns the ticket of a tick that covers all writes so far. */
 uint64_t ticker_ticket_for_writes(void);
 /* TICKET_LOST means that this node stopped being the primary. */

@@ -15,7 +15,7 @@ from moonlib.cluster import Node, soon, start_cluster
 from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Writer, done, everything, make_engines, move_slots
 from moonlib.groups import groups_of, hand_over, in_sync, serving
 from moonlib.psync import info
-from moonlib.resp import ReplyError, parse, to_python
+from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import ROOT, start_moon
 from moonlib.slots import crc16
 
@@ -23,8 +23,9 @@ from moonlib.slots import crc16
 class Consumer(threading.Thread):
     """Applies the stream to a node of its own. It asks any member, and never drops a repeat: there must be none behind a cursor."""
 
-    def __init__(self, servers, slot="copy"):
+    def __init__(self, servers, slot="copy", limit=2000):
         super().__init__(daemon=True)
+        self.limit = limit
         self.source, self.slot, self.cursor, self.error, self.ends, self.events = Anywhere(servers), slot, f"@{slot}", None, False, 0
         self.copy = start_moon(args=["--enable-debug-command", "yes"])
         self.client, self.ticks, self.seen = self.copy.client(), {}, collections.deque(maxlen=20000)
@@ -53,7 +54,7 @@ class Consumer(threading.Thread):
 
     def step(self):
         self.source.routes.clear()
-        self.cursor, *events = self.source.call("CDC.READ", "*", self.cursor, "LIMIT", 2000, "FORMAT", "RESP")
+        self.cursor, *events = self.source.call("CDC.READ", "*", self.cursor, "LIMIT", self.limit, "FORMAT", "RESP")
         for event in events:
             self.seen.append(event)
             try:
@@ -118,6 +119,36 @@ def begin(cluster):
         make_engines(client)
         client.call("FUNCTION", "LOAD", LIBRARY)
     return groups
+
+
+def test_a_new_group_waits_for_the_earlier_changes_of_its_slots():
+    """The consumer is far behind on the source when the new group has its first changes."""
+    with start_cluster(1, 0, shards=1, **OPTIONS) as cluster, Consumer(cluster.nodes, limit=1) as consumer:
+        source = cluster.nodes[0]
+        source.call("CDC.SLOT", "CREATE", "copy", "0", "CLUSTER")
+        consumer.is_equal_to(cluster)
+        for i in range(8):
+            source.call("RPUSH", "list", i)
+            source.call("CDC.READ", "*", "@copy")  # This ends the interval, and acknowledges nothing.
+        target = cluster.add()
+        move_slots(source, target, *[crc16(b"list") % 16384] * 2)
+        soon(lambda: not target.error("RPUSH", "list", "last"))
+        consumer.is_equal_to(cluster)
+
+
+def test_a_member_that_once_refused_a_request_is_asked_again():
+    """After LOADING, a member refuses everything else on that connection. The long list makes its start take a while."""
+    with start_cluster(2, 0, shards=1, **OPTIONS) as cluster, Anywhere(cluster.nodes) as client:
+        asked, restarted = cluster.nodes
+        key = next(key for key in "abcdef" if not restarted.error("EXISTS", key))
+        client.call("EVAL", "for i = 1, 500000 do redis.call('RPUSH', KEYS[1], i) end", 1, key)
+        asked.call("CDC.SLOT", "CREATE", "copy", "$", "CLUSTER")
+        restarted.kill()
+        with asked.client() as reader:
+            reader.send(encode(["CDC.READ", "*", "@copy", "BLOCK", 60000, "FORMAT", "RESP"]))
+            restarted.start()
+            client.call("DEL", key)
+            assert b"DEL" in reader.read_raw()
 
 
 def test_a_copy_stays_equal_through_failovers_moves_restarts_and_a_new_group(tmp_path):
