@@ -221,6 +221,9 @@ static void begin_transaction(struct exec *x, struct gjob *j, struct graph_value
         fail(j, "ERR graph.RO_QUERY is to be executed only on read-only queries: use GRAPH.QUERY");
     } else if (v == NULL && !j->request.creates) {
         fail(j, ERR_NO_GRAPH);
+    } else if (v != NULL && j->request.must_create) {
+        fail(j, "ERR Graph cannot be created, as that key already exists: delete it, or choose "
+                "another name");
     } else if (v == NULL || !j->writes || !graph_has_writer(v->graph) || !exec_may_defer(x)) {
         j->graph = v == NULL ? graph_new() : v->graph;
         if (v != NULL) graph_retain(j->graph);

@@ -32,8 +32,9 @@ struct gjob_request {
     void (*answer)(const struct gjob *j,
                    struct reply *r); /* around j->out; NULL: that is the reply */
     struct gquery_options
-        options;  /* mode, flags, `row` (given the job), timeout (0: the default) */
-    bool creates; /* a missing graph; else that is an error */
+        options;      /* mode, flags, `row` (given the job), timeout (0: the default) */
+    bool creates;     /* a missing graph; else that is an error */
+    bool must_create; /* A graph that exists already is an error. */
     bool compact, iso_times;
     bool has_valid_at, has_as_of;
     int64_t valid_at_ms, as_of_ms;

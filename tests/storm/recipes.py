@@ -106,6 +106,7 @@ RECIPES = {
     "vsim": lambda d: [d.key(), *d.one(("FP32", d.vector()), ("ELE", d.word("element"))), *d.one((), ("FILTER", ".year > 1"))],
     "graph.query": lambda d: [d.key(), d.one(*READS, *WRITES)], "graph.profile": lambda d: [d.key(), d.one(*READS, *WRITES)],
     "graph.ro_query": lambda d: [d.key(), d.one(*READS)], "graph.explain": lambda d: [d.key(), d.one(*WRITES)],
+    "graph.bulk": lambda d: [d.key(), *d.one(["BEGIN"], []), 2, 1, 1, 1, b"Person\0\1\0\0\0name\0\3a\0\3b\0", b"KNOWS\0\0\0\0\0" + bytes(16)],
     "graph.copy": lambda d: [d.key(), d.key()],
     "graph.addnode": lambda d: [d.key(), *d.one((d.word("label"), "name", d.word("word")), (d.one("ada", "bob", 1), "Person", '{"age":3,"tags":["a"]}')),
                                 "VECTOR", "embedding", d.vector()],

@@ -1,6 +1,10 @@
 """FalkorDB's client and its LangChain package do their ordinary work."""
 import asyncio
 import datetime
+import pathlib
+import subprocess
+import sys
+import tempfile
 
 import redis
 from falkordb import FalkorDB
@@ -86,6 +90,20 @@ def plans_and_management(server):
     assert graph.slowlog() == []
     db.config_set("RESULTSET_SIZE", 5000)
     assert db.config_get("RESULTSET_SIZE") == 5000
+
+
+@check
+def bulk_loader(server):
+    with tempfile.TemporaryDirectory() as folder:
+        people, knows = pathlib.Path(folder, "Person.csv"), pathlib.Path(folder, "KNOWS.csv")
+        people.write_text("name,age,tags\n" + "".join(f'p{i:099},{i},"[1,2]"\n' for i in range(20000)))
+        knows.write_text("from,to,weight\n" + "".join(f"p{i:099},p{i + 1:099},0.5\n" for i in range(19999)))
+        subprocess.run([sys.executable, "-m", "falkordb_bulk_loader.bulk_insert", "people", "--server-url", f"redis://{HOST}:{server.port}",
+                        "--nodes", people, "--relations", knows, "--index", "Person:age", "--max-buffer-size", "1"],
+                       check=True, capture_output=True, timeout=120)
+    graph = FalkorDB(HOST, server.port).select_graph("people")
+    found = graph.query("MATCH (a:Person)-[k:KNOWS]->(b) WHERE b.age = a.age + 1 AND a.tags = [1, 2] RETURN count(k), sum(k.weight)")
+    assert found.result_set == [[19999, 9999.5]]
 
 
 @check
