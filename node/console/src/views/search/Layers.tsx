@@ -1,4 +1,4 @@
-// The HNSW layers of one shard, with the path that a search takes through them. In each layer the query is at the centre.
+// The HNSW layers of one node, with the path that a search takes through them. In each layer the query is at the centre.
 import { useState } from "react";
 import { type Bytes, display } from "../../lib/bytes";
 import { clip, count, plural } from "../../lib/format";
@@ -116,12 +116,12 @@ export function Layers({ space, probe, ef, onLike }: { space: Space; probe: Prob
   const [chosen, setChosen] = useState("");
   const query = useKept(useQuery(async () => (await space.trace(probe.vector, ef)).map(parseTrace), [[...probe.vector], ef]));
   const traces = query.data ?? [];
-  const names = traces.map(({ vectors }, i) => `Shard ${i + 1} · ${plural(vectors, "vector")}`);
+  const names = traces.map(({ vectors }, i) => `Node ${i + 1} · ${plural(vectors, "vector")}`);
   const trace = traces[names.indexOf(chosen)] ?? traces.toSorted((a, b) => a.best - b.best || 0)[0];
   const choice = traces.length > 1 && (
-    <Select label="Shard" none="Shard of the best hit" options={names} value={chosen} onChange={setChosen} />
+    <Select label="Node" none="Node of the best hit" options={names} value={chosen} onChange={setChosen} />
   );
-  const why = space.isFlat ? "A FLAT index has no graph." : "A shard gets its graph when it has more than 2,000 vectors.";
+  const why = space.isFlat ? "A FLAT index has no graph." : "A node gets its graph when it has more than 2,000 vectors.";
   return (
     <>
       <Card
@@ -151,7 +151,7 @@ export function Layers({ space, probe, ef, onLike }: { space: Space; probe: Prob
                 </div>
               </>
             ) : (
-              <Empty title={`This search compares all ${plural(trace?.vectors ?? 0, "vector")} of the shard, and is exact`}>{why}</Empty>
+              <Empty title={`This search compares all ${plural(trace?.vectors ?? 0, "vector")} of the node, and is exact`}>{why}</Empty>
             )
           }
         </Loaded>

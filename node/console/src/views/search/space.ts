@@ -33,7 +33,7 @@ export interface Space {
   /** A key without a vector gets an empty one. */
   vectorsOf: (keys: Bytes[]) => Promise<Float32Array[]>;
   nearest: (vector: Float32Array, effort: Effort) => Promise<Hit[]>;
-  /** One map for each shard, as FT.TRACE gives it. */
+  /** One map for each node, as FT.TRACE gives it. */
   trace: (vector: Float32Array, ef: number) => Promise<Reply[]>;
 }
 
