@@ -11,6 +11,7 @@
 #define FILTER_EFFORT_MIN 4096u
 #define AHEAD 8u /* elements that are prefetched */
 #define STEP_US 25u
+#define ROUNDING_MAX 0.001f /* Between the index's exact distances and the set's. */
 
 static uint64_t larger(uint64_t a, uint64_t b)
 {
@@ -38,11 +39,12 @@ static uint32_t at_once(const struct vset_search *s)
     return s->query->filter != NULL ? 2 : 32;
 }
 
-static bool consider(struct vset_search *s, uint32_t number)
+/* Returns its key, or 0. */
+static uint64_t consider(struct vset_search *s, uint32_t number)
 {
     uint64_t key = key_of(s, number);
     if (key != 0) nearest_push(&s->best, key);
-    return key != 0;
+    return key;
 }
 
 /* ---- asking the index */
@@ -137,7 +139,12 @@ static void rank(struct vset_search *s)
     for (uint32_t left = at_once(s); s->at < count && s->passed < enough; s->at++) {
         if (left-- == 0) return;
         if (s->at + AHEAD < count) __builtin_prefetch(vset_at(s->set, hits[s->at + AHEAD].doc));
-        s->passed += hits[s->at].doc < s->indexed && consider(s, hits[s->at].doc);
+        if (hits[s->at].doc >= s->indexed) continue;
+        uint64_t key = consider(s, hits[s->at].doc);
+        s->passed += key != 0;
+        /* The index has named no spare ones, which could replace one that has gone or moved. */
+        s->has_lost |= index_rescores(s) &&
+                       (key == 0 || near_distance(key) > hits[s->at].distance + ROUNDING_MAX);
     }
     end_round(s);
     if (index_rescores(s))
@@ -198,7 +205,7 @@ bool vset_search_is_current(const struct vset_search *s)
 {
     for (uint32_t i = 0; i < s->best.count; i++)
         if (key_of(s, (uint32_t)s->best.items[i]) != s->best.items[i]) return false;
-    return true;
+    return !s->has_lost;
 }
 
 void vset_search_end(struct vset_search *s)

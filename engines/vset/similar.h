@@ -22,6 +22,7 @@ struct vset_search {
     enum { SEARCH_ASKS, SEARCH_RANKS, SEARCH_SCANS, SEARCH_IS_DONE } stage;
     uint32_t indexed; /* The index had the elements below this number at the start. */
     uint32_t at, passed;
+    bool has_lost; /* A hit of the index was changed before it was ranked. */
     uint64_t candidates;
     struct buf room;
     struct vector_plan *plan;

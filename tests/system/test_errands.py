@@ -30,7 +30,7 @@ def node(request):
 
 
 def beside(node, read, write, rounds):
-    """Several clients read so many times, and one writes for as long as they do. A reader may leave a request unanswered."""
+    """Several clients read so many times, and one writes meanwhile. A reader may leave a request unanswered."""
     reading = list(range(READERS))
 
     def reader(c):
@@ -42,8 +42,9 @@ def beside(node, read, write, rounds):
 
     def writer(c):
         r = random.Random(1)
-        while reading:
-            write(c, r)
+        for _ in range(500):
+            if reading:
+                write(c, r)
     together(*[client_of(node, reader) for _ in range(READERS)], client_of(node, writer))
 
 

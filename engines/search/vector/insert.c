@@ -120,6 +120,7 @@ static void found_graph(struct vectors *v, uint32_t id)
     if (g->entry == NO_NODE && g->restore_stage == RESTORE_NONE) {
         graph_raise(v, n, level_of(v, n));
         admit(v, id);
+        graph_wake_all(g); /* Short tails are linked from now on, too. */
     }
     pthread_mutex_unlock(&g->lock);
 }
