@@ -156,7 +156,7 @@ struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
     FOR_PARTS(p, conn_opened)
     p->conn_opened(c);
     conn_review(c);
-    if (tier_settings.enabled) c->flags |= CONN_OFFLOADS;
+    if (tier_settings.in_use) c->flags |= CONN_OFFLOADS;
     return c;
 }
 
@@ -205,6 +205,7 @@ static void on_gone(struct io_stream *s)
 {
     struct conn *c = container_of(s, struct conn, stream);
     secure_free(c);
+    work_memory_release(&c->unread);
     buf_free(&c->in);
     buf_free(&c->out);
     while (c->pieces != NULL)
@@ -942,6 +943,8 @@ static void on_sent(struct io_stream *s, int32_t err)
     size_t left = conn_output_bytes(c),
            fits = OUT_PAUSE_BYTES + (left > OUT_PAUSE_BYTES ? left : 0);
     if (fits < c->output_fits) c->output_fits = fits;
+    if (left < OUT_RESUME_BYTES) c->is_over_budget = false;
+    if (unlikely(c->unread.held > 0) && left < OUT_RESUME_BYTES) work_memory_release(&c->unread);
 }
 
 static bool pass_marks(struct conn *c, uint64_t lsn)

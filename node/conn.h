@@ -12,6 +12,7 @@
 
 #include "node/part.h"
 #include "node/session.h"
+#include "shard/base/budget.h"
 #include "shard/base/buf.h"
 #include "shard/exec/spec.h"
 #include "shard/resp/parse.h"
@@ -94,7 +95,7 @@ enum conn_flag {
     CONN_ADMIN_PORT = 1 << 23,
     /* Replies may have to wait for replicas or for the lease; see conn.may_send. */
     CONN_COMMITS = 1 << 24,
-    /* The connection's requests may need values that are on disk (offload/offload.h). */
+    /* The connection's requests may need values that are on disk (node/offload). */
     CONN_OFFLOADS = 1 << 28,
     /* Parsing is paused until offloaded values are loaded or memory is freed. */
     CONN_WAIT_DISK = 1 << 29,
@@ -150,8 +151,11 @@ struct conn {
     uint64_t far_from;
     struct far_mark *far_marks, *far_newest;
     struct conn *far_next;
-    int64_t soft_since_ms;   /* When the output exceeded its soft limit; 0 while it is below. */
-    size_t output_fits;      /* How much output may accumulate before memory is checked again. */
+    int64_t soft_since_ms; /* When the output exceeded its soft limit; 0 while it is below. */
+    size_t output_fits;    /* How much output may accumulate before memory is checked again. */
+    /* In a workspace, unread output counts toward the work budget. Outside, `tenant` is 0. */
+    struct work_memory unread;
+    bool is_over_budget;
     size_t pushed;           /* Upper bound on the unsent bytes of push messages (push.h). */
     int64_t pushed_since_ms; /* When the push messages exceeded their soft limit. */
     /* The queue of reply placeholders: a ring of pends_cap entries, a power of two. */

@@ -1,7 +1,8 @@
 /* Bounds the memory of all connections together, checked by each worker. Clients write whole
  * pipelines before they read, so unread replies are kept, as in Redis, up to a quarter of the
  * process's memory. Beyond that, a client with much unread output is paused until others have
- * read theirs, or is closed after client-write-timeout-ms. */
+ * read theirs, or is closed after client-write-timeout-ms. The same happens to a workspace's
+ * client as soon as its unread output exceeds the workspace's part of the work budget. */
 #include "node/conn_memory.h"
 
 #include <stdio.h>
@@ -90,11 +91,14 @@ uint64_t process_memory_bytes(int64_t now_ms)
 bool conn__memory_is_short(const struct conn *c)
 {
     int64_t now_ms = reactor_now_ms(&c->worker->shard.reactor);
-    return mem_live_bytes(MEM_CONN) > process_memory_bytes(now_ms) / CONNS_SHARE;
+    return c->is_over_budget ||
+           mem_live_bytes(MEM_CONN) > process_memory_bytes(now_ms) / CONNS_SHARE;
 }
 
 bool conn__look_at_memory(struct conn *c)
 {
+    if (c->unread.tenant != 0 && conn_output_bytes(c) > c->unread.held)
+        c->is_over_budget = !work_memory_keep(&c->unread, conn_output_bytes(c));
     if (conn__memory_is_short(c)) return false;
     c->output_fits = conn_output_bytes(c) + OUT_PAUSE_BYTES;
     return true;

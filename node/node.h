@@ -65,9 +65,10 @@ struct node {
     char executable[256], config_file[256]; /* config_file is empty if there is none. */
     char dir[256];                          /* Absolute path of the data directory. */
     _Atomic uint64_t next_client_id;
-    _Atomic uint32_t clients; /* Connected clients on all workers. */
-    _Atomic int32_t blocked;  /* Clients that wait in a blocking command. */
-    atomic_bool cron_paused;  /* Set by DEBUG PAUSE-CRON. */
+    _Atomic uint32_t clients;      /* Connected clients on all workers. */
+    _Atomic int32_t blocked;       /* Clients that wait in a blocking command. */
+    _Atomic int32_t blocked_timed; /* Those of them whose wait has a timeout. */
+    atomic_bool cron_paused;       /* Set by DEBUG PAUSE-CRON. */
     struct node_load load;
     /* Connections are spread over the first `active` workers (dispatch/balance.c). */
     _Atomic uint32_t active;
@@ -122,6 +123,13 @@ static inline bool node_is_busy(void)
 static inline bool role_is_replica(void)
 {
     return atomic_load(&node.role_limits) & ROLE_REPLICA;
+}
+
+/* Counts a client that begins (1) or ends (-1) a blocking command. */
+static inline void node_count_blocked(int32_t change, bool has_timeout)
+{
+    atomic_fetch_add_explicit(&node.blocked, change, memory_order_relaxed);
+    if (has_timeout) atomic_fetch_add_explicit(&node.blocked_timed, change, memory_order_relaxed);
 }
 
 #endif

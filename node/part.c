@@ -45,7 +45,7 @@ void part_join(const struct worker_part *part)
         if (p->steps[stage] != NULL) part_steps.steps[stage] = p->steps[stage];                    \
     }
 
-static void list_steps(void)
+void parts_list_steps(void)
 {
     struct {
         uint32_t iteration_begin, go_on, iteration_end, pending, conn_closed;
@@ -67,7 +67,7 @@ static void list_steps(void)
 
 void parts_make(struct worker *w)
 {
-    if (w->index == 0) list_steps();
+    if (w->index == 0) parts_list_steps();
     for (uint32_t i = 0; i < PARTS_COUNT; i++) {
         size_t bytes = (all_parts[i]->state_bytes + 63) & ~(size_t)63;
         if (bytes == 0) continue;
@@ -102,7 +102,7 @@ bool parts_open(struct worker *w)
 void parts_enter_cluster(void)
 {
     assert(config.cluster_enabled && workers_are_paused());
-    list_steps();
+    parts_list_steps();
     for (uint32_t i = 0; i < node.shards; i++) {
         FOR_PARTS(p, enter_cluster)
         p->enter_cluster(node.workers[i]);

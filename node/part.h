@@ -82,8 +82,8 @@ struct worker_part {
     size_t state_bytes;
     /* If set, the per-iteration hooks and conn_closed are never called outside cluster mode. */
     bool cluster_only;
-    /* Points to a setting that must not change after startup. If the setting is off, the
-     * per-iteration hooks and conn_closed are never called. */
+    /* While this is false, the per-iteration hooks and conn_closed are not called. A change takes
+     * effect with parts_list_steps(). */
     const bool *only_if;
 
     /* The hooks down to `stop` run on the main thread, in this order. If `init` or `bind`
@@ -221,6 +221,7 @@ void parts_make(struct worker *w); /* Allocates the modules' states. Main thread
 /* Runs the `open` hooks. On failure it logs why and returns false. */
 bool parts_open(struct worker *w);
 bool parts_let_move(struct conn *c);
+void parts_list_steps(void); /* Fills part_steps. Once workers run, they must be paused. */
 void parts_enter_cluster(void);
 bool parts_owe(const struct worker *w);
 void parts_close_files(struct worker *w);

@@ -10,8 +10,10 @@
 #include "shard/base/limits.h"
 #include "shard/base/planted.h"
 #include "shard/base/stat.h"
+#include "shard/db/cold.h"
 #include "shard/exec/engines.h"
 
+#define READ_AHEAD_BUCKETS 64u
 #define SCAN_BUCKETS 8u /* between two looks at the clock */
 
 /* ---- what documents had: kept from the moment a key is opened, since the change may be anything */
@@ -190,6 +192,7 @@ static bool flush_request(struct exec *x, int32_t db)
 struct scan {
     struct engine_state *e;
     struct index *ix;
+    bool is_cold; /* fetch_key() has met an offloaded document. */
 };
 
 static void index_scanned(void *ctx, struct record *r)
@@ -198,18 +201,44 @@ static void index_scanned(void *ctx, struct record *r)
     const struct definition *def = s->ix->def;
     if (!index_wants(s->ix, def->db, r)) return;
     struct db_key key = db_key(def->db, record_key(r));
-    if (docs_find(&s->ix->docs, &key) != NULL) return;
     values_read(&s->e->now, def, r);
     s->ix->loads = true;
     index_change(s->ix, &key, NULL, &s->e->now, record_expire_ms(r));
 }
 
+static bool is_missing(const struct index *ix, const struct record *r)
+{
+    if (!document_fits(ix->def, r) || !definition_covers(ix->def, ix->def->db, record_key(r)))
+        return false;
+    struct db_key key = db_key(ix->def->db, record_key(r));
+    return docs_find(&ix->docs, &key) == NULL;
+}
+
 static void scan_key(void *ctx, struct record *r)
 {
     const struct scan *s = ctx;
-    if (document_fits(s->ix->def, r) &&
-        definition_covers(s->ix->def, s->ix->def->db, record_key(r)))
-        engine_with_value(s->e->host, r, index_scanned, ctx);
+    if (is_missing(s->ix, r)) engine_with_value(s->e->host, r, index_scanned, ctx);
+}
+
+static void fetch_key(void *ctx, struct record *r)
+{
+    struct scan *s = ctx;
+    if (!is_missing(s->ix, r)) return;
+    struct db_key key = db_key(s->ix->def->db, record_key(r));
+    s->is_cold |= !engine_prefetch(s->e->host, &key);
+}
+
+/* True if the next buckets have no offloaded document. Otherwise those are read together with the
+ * ones behind them, while the shard serves others. */
+static bool next_are_resident(struct scan *s)
+{
+    uint64_t cursor = s->ix->cursor;
+    s->is_cold = false;
+    for (uint32_t i = 0; i < (s->is_cold ? READ_AHEAD_BUCKETS : SCAN_BUCKETS); i++) {
+        cursor = engine_scan(s->e->host, s->ix->def->db, cursor, fetch_key, s);
+        if (cursor == 0) break;
+    }
+    return !s->is_cold;
 }
 
 bool search_build(struct engine_state *e, struct index *ix, uint64_t until)
@@ -219,7 +248,10 @@ bool search_build(struct engine_state *e, struct index *ix, uint64_t until)
     assert(ix->is_busy && !ix->dropped);
     engine_listen(e->host,
                   true); /* After a start, a query may come before the first slice of work. */
+    /* A caller without a deadline cannot come back later, so it blocks on the disk. */
+    bool may_wait = until != UINT64_MAX && db_tier(engine_shard(e->host)->ks) != NULL;
     do {
+        if (may_wait && !next_are_resident(&s)) break;
         for (uint32_t i = 0; i < SCAN_BUCKETS && ix->scans; i++) {
             ix->cursor = engine_scan(e->host, ix->def->db, ix->cursor, scan_key, &s);
             ix->scans = ix->cursor != 0;

@@ -82,6 +82,10 @@ void memory_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "number_of_libraries", scripts.libraries);
     info_f2(w, "mem_fragmentation_ratio", used > 0 ? (double)rss / (double)used : 0);
     info_i64(w, "mem_fragmentation_bytes", (int64_t)rss - (int64_t)used);
+    struct replication_memory stream = memory_of_replication();
+    info_u64(w, "mem_replication_backlog", stream.backlog);
+    info_u64(w, "mem_total_replication_buffers", stream.backlog + stream.replicas);
+    info_u64(w, "mem_clients_slaves", stream.replicas);
     info_str(w, "mem_allocator", mem_allocator_name());
     info_u64(w, "active_defrag_running", sum_compaction().percent);
     info_u64(w, "lazyfree_pending_objects", t->s.lazy_pending);

@@ -10,6 +10,13 @@ uint64_t memory_at_start(void);
  * is asked for. */
 uint64_t memory_peak(uint64_t used);
 
+/* The replication stream that is kept in memory. As in Redis, what exceeds repl-backlog-size is
+ * kept for replicas that lag. node/replication sets the function at startup. */
+struct replication_memory {
+    uint64_t backlog, replicas;
+};
+extern struct replication_memory (*memory_of_replication)(void);
+
 /* The breakdown of resident memory that INFO, MEMORY DOCTOR, the metrics and the console all
  * show. The kinds add up to `resident`. */
 #define MEMORY_KINDS 12u

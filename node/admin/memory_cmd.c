@@ -13,6 +13,7 @@
 #define TABLE_BYTES_PER_KEY 16u
 
 static _Atomic uint64_t peak;
+struct replication_memory (*memory_of_replication)(void);
 
 uint64_t memory_at_start(void)
 {
@@ -159,11 +160,13 @@ static void run_stats(struct call *c)
     number(r, "peak.allocated", u.most);
     number(r, "total.allocated", u.used);
     number(r, "startup.allocated", node.start_bytes);
-    number(r, "replication.backlog", 0); /* The replication backlog is not reported here. */
-    number(r, "clients.slaves", 0);
+    struct replication_memory stream = memory_of_replication();
+    uint64_t streamed = stream.backlog + stream.replicas; /* It has the same tag as the WAL. */
+    number(r, "replication.backlog", stream.backlog);
+    number(r, "clients.slaves", stream.replicas);
     number(r, "clients.normal", u.clients);
     number(r, "cluster.links", u.links);
-    number(r, "aof.buffer", u.log);
+    number(r, "aof.buffer", u.log > streamed ? u.log - streamed : 0);
     number(r, "lua.caches", u.scripts);
     uint32_t databases = reply_databases(r, &u);
     number(r, "overhead.total", u.used - u.data);

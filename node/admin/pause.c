@@ -54,16 +54,14 @@ bool pause_admits(struct conn *c, struct request *rq)
     if (conn_traits(c).replica) return true;
     c->flags |= CONN_WAIT_PAUSE;
     c->skip_batch = c->worker->batch_id;
-    if (c->part[CONN_PART(pause)] == NULL)
-        atomic_fetch_add_explicit(&node.blocked, 1, memory_order_relaxed);
+    if (c->part[CONN_PART(pause)] == NULL) node_count_blocked(1, false);
     c->part[CONN_PART(pause)] = c;
     return false;
 }
 
 static void forget(struct conn *c)
 {
-    if (c->part[CONN_PART(pause)] != NULL)
-        atomic_fetch_sub_explicit(&node.blocked, 1, memory_order_relaxed);
+    if (c->part[CONN_PART(pause)] != NULL) node_count_blocked(-1, false);
     c->part[CONN_PART(pause)] = NULL;
 }
 

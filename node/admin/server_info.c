@@ -132,7 +132,8 @@ void clients_info(struct info_writer *w, const struct info_sums *t)
 void timeouts_info(struct info_writer *w, const struct info_sums *t)
 {
     (void)t;
-    info_i64(w, "clients_in_timeout_table", 0);
+    int32_t timed = atomic_load_explicit(&node.blocked_timed, memory_order_relaxed);
+    info_i64(w, "clients_in_timeout_table", timed > 0 ? timed : 0);
     uint64_t keys = 0, keys_any = 0;
     for (uint32_t i = 0; i < node.shards; i++) {
         const struct waiters *ws = &node.workers[i]->shard.waiters;

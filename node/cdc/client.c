@@ -247,14 +247,14 @@ void cdc_ask(struct call *call, const struct cdc_request *rq)
     if (rq->block_ms < 0) return;
     /* This flag shows the client as blocked, and lets a disconnect be noticed. */
     c->flags |= CONN_WAIT_PAUSE;
-    atomic_fetch_add_explicit(&node.blocked, 1, memory_order_relaxed);
+    node_count_blocked(1, rq->block_ms > 0);
 }
 
 static void stop_waiting(struct client *k)
 {
     if (k->asked != NULL && k->asked->rq.block_ms >= 0) {
         k->conn->flags &= ~(uint32_t)CONN_WAIT_PAUSE;
-        atomic_fetch_sub_explicit(&node.blocked, 1, memory_order_relaxed);
+        node_count_blocked(-1, k->asked->rq.block_ms > 0);
     }
     abandon(&k->asked);
 }

@@ -79,4 +79,9 @@ static const struct directive rows[] = {
 };
 // clang-format on
 
-CONFIG_SUBJECT(memory);
+static void on_change(const struct directive *d)
+{
+    if (d->target == &tier_settings.enabled) apply_eviction();
+}
+
+CONFIG_SUBJECT(memory, .changed = on_change);

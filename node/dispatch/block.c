@@ -59,6 +59,7 @@ struct blocked {
     /* The command timed out while its shards were still being tried, so the last of them replies
      * the timeout. */
     atomic_bool overdue;
+    bool has_timeout; /* It is set before any shard sees the command. */
     /* These fields belong to the home worker. */
     struct conn *conn; /* NULL once the connection has closed or been answered. */
     uint64_t conn_id;
@@ -165,13 +166,13 @@ static void release(struct blocked *b)
 static void count(struct blocked *b)
 {
     if (atomic_exchange_explicit(&b->counted, COUNT_YES, memory_order_seq_cst) == COUNT_NOT_YET)
-        atomic_fetch_add_explicit(&node.blocked, 1, memory_order_relaxed);
+        node_count_blocked(1, b->has_timeout);
 }
 
 static void count_off(struct blocked *b)
 {
     if (atomic_exchange_explicit(&b->counted, COUNT_OVER, memory_order_acq_rel) == COUNT_YES)
-        atomic_fetch_sub_explicit(&node.blocked, 1, memory_order_relaxed);
+        node_count_blocked(-1, b->has_timeout);
 }
 
 bool block_shown(const struct conn *c)
@@ -384,7 +385,8 @@ static void start(struct conn *c, struct blocked *b)
     const char *error = block_timeout_of(rq, reactor_now_ms(&w->shard.reactor), &ms);
     /* The command itself reports a bad timeout. The clock was read up to 1 ms ago, so add 1 ms
      * to never fire early. */
-    if (error == NULL && ms > 0) reactor_arm(&w->shard.reactor, &b->timer, (uint64_t)ms + 1);
+    b->has_timeout = error == NULL && ms > 0;
+    if (b->has_timeout) reactor_arm(&w->shard.reactor, &b->timer, (uint64_t)ms + 1);
 }
 
 /* ---- On the shard of a key that the command waits for */

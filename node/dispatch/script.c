@@ -7,6 +7,8 @@
  * shard. It is exempt if it holds all shards, or if its text shows that it keeps to its declared
  * keys. Until it has the right it can be restarted, which happens if it blocks another thread
  * while waiting for the right. */
+#include "node/dispatch/script.h"
+
 #include "node/commands.h"
 #include "node/dispatch/admit.h"
 #include "node/dispatch/borrow.h"
@@ -16,6 +18,7 @@
 #include "node/text.h"
 
 #define SOON_SPINS 1000u
+#define COLD_LATELY_MS 10000u
 
 static struct {
     _Alignas(64) atomic_bool taken;
@@ -126,6 +129,30 @@ static bool is_monitored(void)
     return atomic_load_explicit(&node.monitors, memory_order_relaxed) != 0;
 }
 
+/* ---- Scripts that meet an offloaded value. Only one that runs on its connection's worker can
+ * wait for it. So once another has had to block, scripts stay on those workers for a while. */
+
+static script_claim *claim_values;
+static _Thread_local struct conn *placing; /* The connection whose own script is running. */
+static _Atomic uint64_t cold_until_ms;
+
+static bool script_waits_for_disk(struct shard *s, const struct request *rq)
+{
+    struct worker *w = worker_self();
+    if (s->origin != NULL || is_monitored() || !claim_values(placing, s, rq)) return false;
+    cold_until_ms = reactor_mono_ms(&w->shard.reactor) + COLD_LATELY_MS;
+    w->script.again = placing != NULL;
+    return w->script.again;
+}
+
+void script_claim_values(script_claim *claim)
+{
+    claim_values = claim;
+    script_host.waits_for_disk = script_waits_for_disk;
+}
+
+/* ---- Running a script, again if it was aborted */
+
 static bool runs_again(struct worker *w)
 {
     bool again = w->script.again;
@@ -136,13 +163,16 @@ static bool runs_again(struct worker *w)
 void script__run_peer(struct worker *w, const struct request *rq, struct reply *reply)
 {
     assert(!w->script.again && !w->script.widened);
+    struct conn *interrupted = placing;
+    placing = NULL;
     if (unlikely(is_monitored())) script__take_right(w);
     for (;;) {
         shard_run(&w->shard, rq, reply);
         if (script__end_here(w)) w->shard.commit_lsn = shard_commit_lsn(&w->shard);
-        if (likely(!runs_again(w))) return;
+        if (likely(!runs_again(w))) break;
         script__take_right(w);
     }
+    placing = interrupted;
 }
 
 static void run_in_place(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
@@ -194,6 +224,8 @@ static void place(struct worker *w, struct conn *c, struct request *rq, uint64_t
         cross__dispatch(w, c, rq, shards | shard_bit(w->index));
     else if (shard == w->index || (quiet && !push_waits(w) && dispatch__borrows(w, rq, shard)))
         run_in_place(w, c, rq, shard);
+    else if (unlikely(cold_until_ms > reactor_mono_ms(&w->shard.reactor)))
+        cross__dispatch(w, c, rq, shards | shard_bit(w->index));
     else
         dispatch__run_there(w, c, rq, shard);
 }
@@ -214,9 +246,11 @@ void script__place(struct worker *w, struct conn *c, struct request *rq)
             c->skip_batch = w->batch_id;
             return;
         }
+        placing = c;
         if (likely(!(c->flags & CONN_CLOSING))) place(w, c, rq, shards);
+        placing = NULL;
         script__drop_right(w);
-        if (likely(!runs_again(w))) return;
+        if (likely(!runs_again(w)) || (c->flags & CONN_WAIT_DISK)) return;
     }
 }
 

@@ -19,7 +19,7 @@ void offload_info(struct info_writer *w, const struct info_sums *t)
 {
     (void)t;
     info_u64(w, "offload_enabled", tier_settings.enabled);
-    if (!tier_settings.enabled) return;
+    if (!tier_settings.in_use) return;
     struct tier_stats s = sum_stats();
     uint64_t memory_hits = 0, disk_hits = 0, write_waits = 0;
     for (uint32_t i = 0; i < node.shards; i++) {

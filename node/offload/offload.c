@@ -3,10 +3,11 @@
  * are claimed together, so a pipeline's disk reads overlap. No request has begun while the
  * connection waits, so ordering, transactions and scripts are unaffected. This is only an
  * optimization: if a value is cold after all, the lookup reads it and blocks the shard. */
-#include "node/offload/offload.h"
+#include <errno.h>
 
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch.h"
+#include "node/dispatch/script.h"
 #include "node/node.h"
 #include "node/offload/offload_priv.h"
 #include "node/workspace/workspace.h"
@@ -18,7 +19,8 @@
  * pause. */
 #define CLAIM_MS_MAX 2000u
 
-char offload_dir[PATH_MAX];
+/* A script that meets an undeclared cold key is restarted at most this often. */
+#define SCRIPT_WAITS_MAX 64u
 
 struct client {
     struct conn *conn; /* NULL once closed. The client is freed when its claims have come back. */
@@ -31,6 +33,8 @@ struct client {
     uint64_t put_off;
     uint64_t rechecked; /* The last request that was checked a second time. */
     uint64_t granted_ms;
+    uint64_t script; /* The last request that was restarted, and how often. */
+    uint32_t script_waits;
     bool is_active, waits_for_memory;
 };
 
@@ -70,6 +74,25 @@ static bool may_be_cold(struct worker *w, uint32_t shard, const struct db_key *k
     return !tier_seems_resident(tier, key);
 }
 
+static void add_to_claim(struct survey *s, uint32_t shard, const struct db_key *key)
+{
+    const struct conn *c = s->client->conn;
+    struct claim **link = &s->claims;
+    while (*link != NULL && (*link)->shard != shard)
+        link = &(*link)->next;
+    if (*link == NULL) *link = claim__new(s->client, c->worker->index, shard, c->commands);
+    claim__add(*link, key, s->request);
+}
+
+static void send_claims(const struct survey *s)
+{
+    for (struct claim *claim = s->claims, *next; claim != NULL; claim = next) {
+        next = claim->next;
+        s->client->asking++;
+        claim__ask(claim);
+    }
+}
+
 static void survey_key(struct conn *c, struct survey *s, const struct db_key *key, bool reads)
 {
     struct worker *w = c->worker;
@@ -80,11 +103,7 @@ static void survey_key(struct conn *c, struct survey *s, const struct db_key *ke
         stat_bump(&offload_of(w)->memory_hits, 1);
         return;
     }
-    struct claim **link = &s->claims;
-    while (*link != NULL && (*link)->shard != shard)
-        link = &(*link)->next;
-    if (*link == NULL) *link = claim__new(s->client, w->index, shard, c->commands);
-    claim__add(*link, key, s->request);
+    add_to_claim(s, shard, key);
 }
 
 static void survey_request(struct conn *c, const struct request *rq, uint8_t db, struct survey *s)
@@ -138,11 +157,40 @@ static void claim_cold_keys(struct client *client, const struct request *rq)
         if (rq->spec->spread == SPREAD_CONN) multi_each_of_exec(c, rq, survey_queued, &s);
         survey_request(c, rq, c->session.db, &s);
     }
-    for (struct claim *claim = s.claims, *next; claim != NULL; claim = next) {
-        next = claim->next;
-        client->asking++;
-        claim__ask(claim);
+    send_claims(&s);
+}
+
+/* ---- Keys that a script has not declared */
+
+static bool may_restart(struct client *client)
+{
+    if (client->script != client->conn->commands) client->script_waits = 0;
+    client->script = client->conn->commands;
+    return ++client->script_waits <= SCRIPT_WAITS_MAX;
+}
+
+static bool claim_for_script(struct conn *c, struct shard *sh, const struct request *rq)
+{
+    struct survey s = {.client = NULL};
+    bool reads = spec_reads_values(rq->spec, rq->argv, rq->argc);
+    uint32_t *at = arena_alloc(&sh->scratch, rq->argc * sizeof *at);
+    uint32_t count = spec_key_positions(rq->spec, rq->argv, rq->argc, at);
+    for (uint32_t i = 0; i < count; i++) {
+        struct db_key key = db_key(rq->key.db, rq->argv[at[i]]);
+        uint32_t shard = slot_shard(key.slot, sh->count);
+        if (!reads && !((rq->spec->flags & CMD_WRITE) && engines_need_value(sh, &key))) continue;
+        if (tier_find_cold(offload_of(node.workers[shard])->tier, &key) == NULL) continue;
+        if (c == NULL) return true;
+        if (s.client == NULL) {
+            s = (struct survey){.client = client_of(c), .request = c->commands};
+            if (!may_restart(s.client)) return false;
+        }
+        add_to_claim(&s, shard, &key);
     }
+    if (s.client == NULL) return false;
+    send_claims(&s);
+    stall(c->worker, s.client);
+    return true;
 }
 
 /* ---- The admission step, which stalls a request until its values are loaded */
@@ -303,27 +351,49 @@ static void on_recheck(struct timer *t)
     io_wake(worker_self()->shard.io);
 }
 
+/* ---- Switching offload on, at startup or later */
+
 static bool open_tier(struct worker *w)
 {
-    struct offload *o = offload_of(w);
-    struct buf why;
-    if (!tier_settings.enabled) return true;
-    const char *dir = offload_dir[0] != '\0' ? offload_dir : ".";
-    buf_init(&why, MEM_NODE);
-    o->recheck.fire = on_recheck;
-    o->tier = tier_open(&w->shard, dir, &why);
-    if (o->tier == NULL)
-        log_warning("offload",
-                    "cannot create a file in disk-offload-dir '%s{dir}': %.*s{reason}. Name a "
-                    "directory that "
-                    "this user can write to",
-                    dir, (int)why.len, (const char *)why.data);
-    buf_free(&why);
-    return o->tier != NULL;
+    if (!tier_settings.in_use) return true;
+    offload_of(w)->recheck.fire = on_recheck;
+    offload_of(w)->tier = tier_open(&w->shard);
+    return true;
+}
+
+static bool init(void)
+{
+    if (!tier_settings.enabled || tier_can_use(tier_settings.dir)) return true;
+    log_warning("offload",
+                "cannot create a file in disk-offload-dir '%s{dir}': %s{reason}. Name a directory "
+                "that this user can write to",
+                tier_settings.dir[0] != '\0' ? tier_settings.dir : ".", strerror(errno));
+    return false;
+}
+
+static void mark_conn(struct conn *c, void *unused)
+{
+    (void)unused;
+    c->flags |= CONN_OFFLOADS;
+}
+
+void offload__apply_switch(void)
+{
+    if (!tier_settings.enabled || tier_settings.in_use) return;
+    script_claim_values(claim_for_script);
+    tier_settings.in_use = true;
+    if (worker_is_self(NULL)) return; /* At startup, each worker opens its own tier. */
+    assert(workers_are_paused());
+    for (uint32_t i = 0; i < node.shards; i++) {
+        (void)open_tier(node.workers[i]);
+        worker_each_conn(node.workers[i], mark_conn, NULL);
+    }
+    parts_list_steps();
 }
 
 const struct worker_part offload_part = {.state_bytes = sizeof(struct offload),
-                                         .only_if = &tier_settings.enabled,
+                                         .only_if = &tier_settings.in_use,
+                                         .init = init,
                                          .open = open_tier,
                                          .go_on = go_on,
                                          .iteration_end = iteration_end,

@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_OFFLOAD_OFFLOAD_PRIV_H
 #define MOON_NODE_OFFLOAD_OFFLOAD_PRIV_H
 
-#include "node/offload/offload.h"
+#include "node/worker.h"
 #include "shard/offload/tier.h"
 #include "shard/rt/inbox.h"
 
@@ -45,5 +45,7 @@ void claim__take_all(struct worker *w);
 
 /* ---- Receiving claims back on the connection's worker (offload.c) */
 void offload__granted(struct claim *claim);
+/* Gives the shards their tiers when disk-offload is switched on for the first time. */
+void offload__apply_switch(void);
 
 #endif

@@ -4,10 +4,12 @@
 
 #include <ctype.h>
 
+#include "node/admin/memory.h"
 #include "node/admin/pause.h"
 #include "node/config/config.h"
 #include "node/conn_memory.h"
 #include "node/dispatch/block.h"
+#include "node/replication/options.h"
 #include "node/replication/psync/backlog.h"
 #include "node/replication/psync/control.h"
 #include "node/replication/psync/failover_cmd.h"
@@ -103,8 +105,16 @@ static void close_part(struct worker *w)
     feed_close();
 }
 
+static struct replication_memory memory_of_stream(void)
+{
+    uint64_t kept = role_kept_bytes(), most = replication_opts.backlog_bytes;
+    return (struct replication_memory){.backlog = kept < most ? kept : most,
+                                       .replicas = kept < most ? 0 : kept - most};
+}
+
 static bool init(void)
 {
+    memory_of_replication = memory_of_stream;
     script_host.refuse_script = role_script_refusal;
     return true;
 }

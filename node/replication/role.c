@@ -136,6 +136,14 @@ uint64_t role_offset(void)
     return most;
 }
 
+uint64_t role_kept_bytes(void)
+{
+    uint64_t bytes = 0;
+    for (uint32_t i = 0; sources[i] != NULL; i++)
+        bytes += sources[i]->kept_bytes();
+    return bytes;
+}
+
 static void count_good(void *count, const struct role_replica *r)
 {
     *(uint32_t *)count += r->state == ROLE_ONLINE && r->lag_s <= replication_opts.max_lag_s;

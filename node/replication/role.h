@@ -58,6 +58,7 @@ struct role_source {
     void (*each_replica)(role_visit *visit, void *ctx);
     /* Returns this node's offset, comparable with those of its replicas. */
     uint64_t (*offset)(void);
+    uint64_t (*kept_bytes)(void); /* Returns how much of the stream is kept in memory. */
     /* Optional. Called when a client begins to wait: fills in this source's fields of the mark
      * and asks the replicas to acknowledge. */
     void (*mark)(struct role_mark *mark);
@@ -74,6 +75,7 @@ void role_count_replicas(void);
 
 /* ---- Queries across all sources. */
 
+uint64_t role_kept_bytes(void);
 bool role_primary(struct role_primary *out);
 void role_each_replica(role_visit *visit, void *ctx);
 uint64_t role_offset(void);

@@ -62,7 +62,7 @@ static void forget(struct conn *c)
     if (*waits_of(w) == NULL) atomic_fetch_and(&waiting_workers, ~(UINT64_C(1) << w->index));
     timer_cancel(w->shard.reactor.timers, &x->timer);
     assert(atomic_load_explicit(&node.blocked, memory_order_relaxed) > 0);
-    atomic_fetch_sub_explicit(&node.blocked, 1, memory_order_relaxed);
+    node_count_blocked(-1, x->until_ms != UINT64_MAX);
     c->part[CONN_PART(wait)] = NULL;
     mem_free(MEM_EXEC, x, sizeof *x);
 }
@@ -140,7 +140,7 @@ static void begin(struct call *call, struct wait *wanted, int64_t timeout_ms)
     c->part[CONN_PART(wait)] = x;
     /* These flags show the client as blocked, and let a disconnect be noticed. */
     c->flags |= CONN_WAIT_ORDER | CONN_WAIT_PAUSE;
-    atomic_fetch_add_explicit(&node.blocked, 1, memory_order_relaxed);
+    node_count_blocked(1, x->until_ms != UINT64_MAX);
     atomic_fetch_or(&waiting_workers, UINT64_C(1) << w->index);
     replication_wake(UINT64_C(1) << w->index, WAKE_WAITERS);
 }

@@ -44,6 +44,7 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
     b->is_counted = ws != NULL;
     if (ws != NULL) ws->totals->connections++;
     b->scope = scope_copy(scope);
+    c->unread = work_memory_for(scope);
     c->session.access |= ACCESS_SCOPED;
     static pthread_once_t once = PTHREAD_ONCE_INIT;
     (void)pthread_once(&once, workspace__begin_charging);
@@ -142,6 +143,12 @@ static const char *confine_call(struct shard *s, struct bytes scope, struct requ
     return error;
 }
 
+struct bytes workspace__caller_scope(void)
+{
+    const struct conn *c = worker_self()->running;
+    return c != NULL && workspace_is_bound(c) ? workspace_scope(c) : BYTES_LIT("");
+}
+
 /* ---- purging dropped workspaces */
 
 /* Deletes some keys of a dropped workspace. A replica gets the deletions from its primary
@@ -194,6 +201,7 @@ static bool init(void)
 {
     workspace__init_rules();
     script_host.confine = confine_call;
+    script_host.caller_scope = workspace__caller_scope;
     return true;
 }
 

@@ -90,11 +90,12 @@ static int64_t padding_of(struct exec *x)
     return padding > 0 ? padding : 0;
 }
 
-/* Evicts one of the workspace's own keys for a write. Under an eviction policy a full workspace
+/* Tells whether the workspace may evict one of its own keys for a write. Under an eviction policy a full workspace
  * acts as its own cache, but may evict only about as much as the write needs. So nothing is
  * evicted for a write that can never fit, or if the workspace is already far over its quota, as
  * after a lowered quota or a new index. The command's own keys are spared. */
-static bool evict_own_key(struct exec *x, const struct workspace *ws, struct workspace_usage growth)
+static bool may_evict(const struct exec *x, const struct workspace *ws,
+                      struct workspace_usage growth)
 {
     int64_t bytes = ws->def.quota[QUOTA_BYTES], keys = ws->def.quota[QUOTA_KEYS];
     int64_t fixed = ws->totals->index_bytes + ws->totals->history_bytes;
@@ -103,11 +104,34 @@ static bool evict_own_key(struct exec *x, const struct workspace *ws, struct wor
         return false;
     if (keys > 0 && (growth.keys > keys || ws->totals->keys > keys + keys / 16 + x->shard->count))
         return false;
-    return x->argc <= SPARED_MAX &&
-           shard_evict_from(x->shard, scope_bytes(&ws->def.scope), x->argv, x->argc);
+    return x->argc <= SPARED_MAX;
 }
 
-static bool fits(struct exec *x)
+static bool evict_own_key(const struct exec *x, const struct workspace *ws)
+{
+    return shard_evict_from(x->shard, scope_bytes(&ws->def.scope), x->argv, x->argc);
+}
+
+/* A write may turn out to store nothing, as SET XX of a missing key does. So a small one runs
+ * first, and keys are evicted for what it really added. A large one makes room before it runs,
+ * because this shard may not have enough keys to pay for it. */
+static bool may_pay_later(const struct exec *x, const struct workspace *ws,
+                          struct workspace_usage growth)
+{
+    int64_t bytes = ws->def.quota[QUOTA_BYTES], keys = ws->def.quota[QUOTA_KEYS];
+    return x->spec->spread != SPREAD_JOB && (bytes == 0 || growth.bytes <= bytes / 32) &&
+           (keys == 0 || growth.keys <= 1 + keys / 32) && may_evict(x, ws, growth) &&
+           shard_can_evict_from(x->shard, scope_bytes(&ws->def.scope), x->argv, x->argc);
+}
+
+static bool is_over_quota(const struct workspace *ws)
+{
+    int64_t bytes = ws->def.quota[QUOTA_BYTES], keys = ws->def.quota[QUOTA_KEYS];
+    return (bytes > 0 && ws->totals->bytes > bytes) || (keys > 0 && ws->totals->keys > keys);
+}
+
+/* Sets *debtor_out to the workspace if it has to evict after the write. */
+static bool fits(struct exec *x, const struct workspace **debtor_out)
 {
     uint32_t *at = arena_alloc(x->scratch, x->argc * sizeof *at);
     struct workspace_usage growth = {.keys = spec_key_positions(x->spec, x->argv, x->argc, at),
@@ -119,7 +143,12 @@ static bool fits(struct exec *x)
     if (ws == NULL || workspace_exceeded(ws, growth) == QUOTAS)
         return true; /* The write fits even if all its keys are new. */
     look_at_keys(x, at, &growth);
-    while (workspace_exceeded(ws, growth) != QUOTAS && evict_own_key(x, ws, growth))
+    if (workspace_exceeded(ws, growth) != QUOTAS && may_pay_later(x, ws, growth)) {
+        *debtor_out = ws;
+        return true;
+    }
+    while (workspace_exceeded(ws, growth) != QUOTAS && may_evict(x, ws, growth) &&
+           evict_own_key(x, ws))
         continue;
     return workspace_admits(ws, growth, x->reply);
 }
@@ -129,11 +158,14 @@ void workspace__run_within_quota(struct exec *x)
     x->spec = commands_by_id(x->spec->id);
     bool is_under_way =
         x->spec->spread == SPREAD_JOB && exec_may_defer(x) && exec_deferred(x) != NULL;
-    if (!is_under_way && !fits(x)) return;
+    const struct workspace *debtor = NULL;
+    if (!is_under_way && !fits(x, &debtor)) return;
     struct shard *s = x->shard;
     shard_note_tenant_write(s, true);
     x->spec->run(x);
     shard_note_tenant_write(s, false);
+    while (debtor != NULL && is_over_quota(debtor) && evict_own_key(x, debtor))
+        continue;
 }
 
 void workspace__run_if_history_fits(struct exec *x)

@@ -50,7 +50,8 @@ static bool has_neighbour(const struct workspace_totals *totals, uint64_t at_ns)
 static struct bytes scope_of_request(struct shard *s, const struct request *rq)
 {
     enum cmd_workspace rule = rq->spec->workspace;
-    if (rule == IN_WS_AS_SENT || rq->argc < 2) return BYTES_LIT("");
+    if (rule == IN_WS_AS_SENT) return workspace__caller_scope();
+    if (rq->argc < 2) return BYTES_LIT("");
     if (rule == IN_WS_FIRST || rule == IN_WS_SORT) return scope_of(rq->argv[1]);
     if (rule != IN_WS_KEYS) return scope_of(rq->argv[rq->argc - 1]);
     struct arena_mark mark = arena_mark(&s->scratch);

@@ -22,6 +22,9 @@ static inline struct binding *workspace__binding(const struct conn *c)
     return c->part[CONN_PART(workspace)];
 }
 
+/* The scope of the connection whose request this worker is running, for commands without keys. */
+struct bytes workspace__caller_scope(void);
+
 struct workspace_worker {
     struct task purge;
     struct shard *shard;

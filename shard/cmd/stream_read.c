@@ -6,6 +6,7 @@
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/cmd/stream_deliver.h"
+#include "shard/db/cold.h"
 #include "shard/exec/log_stream.h"
 
 struct reading {
@@ -340,6 +341,14 @@ static void serve_group(struct exec *x, const struct reading *a, const struct so
         stream_deliver_new(&d, a->idle);
 }
 
+/* A consumer's last visit is noted without opening the key, because it is not logged. */
+static void tell_offload(struct exec *x, struct bytes name)
+{
+    struct db_key key = exec_key(x, name);
+    (void)exec_peek(x, &key); /* This makes x->ks the key's own shard. */
+    db_will_change(x->ks, &key);
+}
+
 /* They are made even if there is nothing for them. False: no memory, replied. */
 static bool make_consumers(struct exec *x, const struct reading *a, struct source *s)
 {
@@ -349,6 +358,7 @@ static bool make_consumers(struct exec *x, const struct reading *a, struct sourc
         if (s[i].consumer == NULL)
             s[i].consumer = stream_make_consumer(x, x->argv[a->first + i], s[i].group, a->consumer);
         if (s[i].consumer == NULL) return false;
+        if (unlikely(db_tier(x->ks) != NULL)) tell_offload(x, x->argv[a->first + i]);
         s[i].consumer->seen_ms = x->now_ms;
     }
     return true;

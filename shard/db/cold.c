@@ -20,6 +20,21 @@ void db_keep_up(const struct keyspace *ks, size_t built_bytes)
     if (unlikely(ks->tier != NULL)) ks->tier->keep_up(ks->tier, built_bytes);
 }
 
+bool db_prefetch_value(const struct keyspace *ks, const struct db_key *key)
+{
+    return ks->tier == NULL || ks->tier->fetch(ks->tier, key);
+}
+
+bool db_is_behind(const struct keyspace *ks)
+{
+    return ks->tier != NULL && ks->tier->is_behind(ks->tier);
+}
+
+void db_will_change(const struct keyspace *ks, const struct db_key *key)
+{
+    if (ks->tier != NULL) ks->tier->opened(ks->tier, key);
+}
+
 void db_with_value(const struct keyspace *ks, struct record *r,
                    void (*each)(void *ctx, struct record *r), void *ctx)
 {

@@ -11,8 +11,9 @@ struct db_tier {
     /* Both block on the disk. The first makes r resident; the second returns a resident copy. */
     void (*load)(struct db_tier *t, const struct db_key *key, struct record *r);
     struct record *(*copy)(struct db_tier *t, const struct record *r);
-    /* Starts to read a cold value, unless that is under way. It stays in memory for a moment. */
-    void (*fetch)(struct db_tier *t, const struct db_key *key);
+    /* These two implement db_prefetch_value() and db_is_behind(). */
+    bool (*fetch)(struct db_tier *t, const struct db_key *key);
+    bool (*is_behind)(struct db_tier *t);
     /* True if the tier is reading that record, which must not move then. */
     bool (*reads)(struct db_tier *t, const struct record *r);
     /* The key may be about to change. */
@@ -33,6 +34,15 @@ struct db_tier {
 void db_set_tier(struct keyspace *ks, struct db_tier *t);
 struct db_tier *db_tier(const struct keyspace *ks); /* NULL: none */
 void db_keep_up(const struct keyspace *ks, size_t built_bytes);
+
+/* Returns false if the key's value is on disk, and starts reading it. The value then stays in
+ * memory for as long as the caller asks again every few milliseconds, so one that waits for many
+ * keys gets all of them in the end. */
+bool db_prefetch_value(const struct keyspace *ks, const struct db_key *key);
+/* True if the node is over maxmemory and offloading will mend that, so writes should wait. */
+bool db_is_behind(const struct keyspace *ks);
+/* Call this before changing a value without opening its key. A copy on disk is outdated by it. */
+void db_will_change(const struct keyspace *ks, const struct db_key *key);
 
 /* Makes the value of an open key resident. Blocks. */
 void db_load(struct keyspace *ks, const struct db_key *key, struct db_entry *entry);

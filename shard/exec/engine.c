@@ -347,12 +347,7 @@ uint64_t engine_scan(const struct engine_host *h, uint8_t db, uint64_t cursor,
 
 bool engine_prefetch(const struct engine_host *h, const struct db_key *key)
 {
-    struct db_tier *tier = db_tier(h->shard->ks);
-    if (tier == NULL) return true;
-    const struct record *r = db_peek(h->shard->ks, key);
-    if (r == NULL || !record_is_cold(r)) return true;
-    tier->fetch(tier, key);
-    return false;
+    return db_prefetch_value(h->shard->ks, key);
 }
 
 void engine_with_value(const struct engine_host *h, struct record *r,

@@ -582,6 +582,20 @@ static bool runs_alone(const struct shard *s)
     return !s->tx.open && s->run.cross == NULL && s->run.wait == NULL;
 }
 
+static bool choose_from(struct shard *s, struct scoped_draw sd, struct candidate *victim)
+{
+    return s->shared->maxmemory != 0 && s->origin == NULL && !s->runs_to_end && runs_alone(s) &&
+           policy_may_evict(s) && choose_scoped(s, sd, reactor_now_ms(&s->reactor), victim);
+}
+
+bool shard_can_evict_from(struct shard *s, struct bytes scope, const struct bytes *spared,
+                          uint32_t count)
+{
+    struct candidate victim;
+    struct scoped_draw sd = {.scope = scope, .spared = spared, .spared_count = count};
+    return choose_from(s, sd, &victim);
+}
+
 bool shard_evict_from(struct shard *s, struct bytes scope, const struct bytes *spared,
                       uint32_t count)
 {
@@ -589,12 +603,10 @@ bool shard_evict_from(struct shard *s, struct bytes scope, const struct bytes *s
     struct buf none = {.tag = MEM_EXEC};
     struct reply reply = {.out = &none, .proto = 2, .muted = true};
     struct exec x;
-    if (s->shared->maxmemory == 0 || s->origin != NULL || s->runs_to_end || !runs_alone(s) ||
-        !policy_may_evict(s))
-        return false;
-    shard__exec_init(s, &x, &reply);
     struct scoped_draw sd = {.scope = scope, .spared = spared, .spared_count = count};
-    return choose_scoped(s, sd, x.now_ms, &victim) && evict_key(&x, &victim);
+    if (!choose_from(s, sd, &victim)) return false;
+    shard__exec_init(s, &x, &reply);
+    return evict_key(&x, &victim);
 }
 
 bool shard_make_room(struct shard *s)

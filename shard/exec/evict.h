@@ -11,6 +11,9 @@ struct shard;
  * the policy evicts nothing, no such key was found, or a transaction is running. */
 bool shard_evict_from(struct shard *s, struct bytes scope, const struct bytes *spared,
                       uint32_t count);
+/* Tells whether shard_evict_from() would find a key. */
+bool shard_can_evict_from(struct shard *s, struct bytes scope, const struct bytes *spared,
+                          uint32_t count);
 /* shard_note_overdrawn() records that a workspace is over its quota. As long as `still` returns
  * true, its keys are the first to be evicted when the node is full. */
 typedef bool shard_overdrawn(const struct shard *s, struct bytes scope);

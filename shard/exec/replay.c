@@ -265,6 +265,19 @@ enum rc shard_apply(struct shard *s, const struct journal_record *record, struct
     return rc;
 }
 
+bool shard_prefetch_for(struct shard *s, const struct journal_record_raw *u)
+{
+    struct bytes args = u->args, name;
+    if (u->engine != 0 || u->slot == JOURNAL_SLOT_ALL || u->db >= s->databases ||
+        !journal_record_arg(&args, &name))
+        return true;
+    const struct cmd_spec *spec = u->opcode < s->opcodes ? s->by_opcode[u->opcode] : NULL;
+    struct db_key key = db_key(u->db, name);
+    if (slot_shard(key.slot, s->count) != s->index) return true;
+    bool reads = spec == NULL || !(spec->flags & CMD_NO_VALUE) || engines_need_value(s, &key);
+    return !reads || db_prefetch_value(s->ks, &key);
+}
+
 bool shard_apply_admitted(struct shard *s, struct journal_record u)
 {
     enum rc rc = s->journal != NULL ? journal_reserve(s->journal, log_bytes(&u)) : RC_OK;

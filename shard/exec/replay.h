@@ -8,6 +8,7 @@
 #include "shard/journal/journal.h"
 
 struct db_key;
+struct journal_record_raw;
 struct record;
 struct shard;
 
@@ -29,6 +30,10 @@ struct shard;
  *
  * The last two explain themselves in `why`, and nothing was changed. */
 MUST_CHECK enum rc shard_apply(struct shard *s, const struct journal_record *u, struct buf *why);
+
+/* Returns false if applying the record would block on an offloaded value of this shard, and starts
+ * reading that value. Ask again in a millisecond. */
+bool shard_prefetch_for(struct shard *s, const struct journal_record_raw *u);
 
 /* Replays one WAL record as recovery does, without logging it. Returns false if its command
  * fails. */

@@ -30,8 +30,9 @@ void encoder_begin(struct encoder *e, const struct record *r)
         return;
     }
     set_parts(e, record_encoding(r), type == VALUE_LIST && list_is_quick(r));
-    e->left = record_is_engine(r) ? 1 : value_len(r);
+    e->left = record_is_engine(r) || type == VALUE_STREAM ? 1 : value_len(r);
     if (record_is_engine(r)) e->at.engine = (struct engine_cursor){.frozen = false};
+    if (type == VALUE_STREAM) stream_encoder_begin(&e->at.stream, stream_of(r));
     if (type == VALUE_SET) set_iter_start(r, &e->at.set);
     if (type == VALUE_HASH) hash_iter_start(r, &e->at.hash);
     if (type == VALUE_ZSET) zset_iter_start(r, 0, 1, &e->at.zset);
@@ -65,6 +66,9 @@ static bool next_element(struct encoder *e, struct bytes *name, struct bytes *va
         return set_iter_next(&e->at.set, e->digits[0], name);
     case VALUE_HASH:
         return hash_iter_next(&e->at.hash, e->digits[0], e->digits[1], name, value);
+    case VALUE_STREAM:
+        e->left = stream_encoder_next(&e->at.stream, name, value);
+        return true;
     default:
         *value = bytes_view(&e->score, sizeof e->score);
         return zset_iter_next(&e->at.zset, e->digits[0], name, &e->score);
@@ -134,6 +138,10 @@ static struct record *new_collection(const struct record *like, bool quick)
         r = zset_try_new(key, expire_ms);
         ok = r != NULL && zset_try_expect(&r, 0, SIZE_MAX);
         break;
+    case VALUE_STREAM:
+        r = stream_try_new(key, expire_ms);
+        ok = r != NULL;
+        break;
     default:
         r = engine_record_try_new(engine_type_by_id(record_type(like)), key, expire_ms);
         ok = r != NULL;
@@ -142,8 +150,9 @@ static struct record *new_collection(const struct record *like, bool quick)
     return r;
 }
 
-static bool add_element(struct record **r, struct bytes name, struct bytes value)
+static bool add_element(struct decoder *d, struct bytes name, struct bytes value)
 {
+    struct record **r = &d->record;
     double score;
     if (record_is_engine(*r)) return engine_value_apply(engine_value_of(*r), name) == RC_OK;
     switch ((unsigned)record_type(*r)) {
@@ -153,6 +162,8 @@ static bool add_element(struct record **r, struct bytes name, struct bytes value
         return set_add(r, name) >= 0;
     case VALUE_HASH:
         return hash_set(r, name, value) != HASH_NOMEM;
+    case VALUE_STREAM:
+        return stream_decoder_add(&d->stream, stream_of(*r), name, value);
     default:
         assert(value.len == sizeof score);
         memcpy(&score, value.data, sizeof score);
@@ -170,7 +181,7 @@ static void feed_elements(struct decoder *d, struct bytes chunk)
         size_t bytes = HEAD_BYTES + len[0] + len[1];
         if (d->carry.len - at < bytes) break;
         const uint8_t *name = d->carry.data + at + HEAD_BYTES;
-        if (!add_element(&d->record, bytes_view(name, len[0]), bytes_view(name + len[0], len[1])))
+        if (!add_element(d, bytes_view(name, len[0]), bytes_view(name + len[0], len[1])))
             mem_die(bytes);
         at += bytes;
     }

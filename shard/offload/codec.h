@@ -4,6 +4,7 @@
 #define MOON_OFFLOAD_CODEC_H
 
 #include "shard/base/buf.h"
+#include "shard/offload/stream_codec.h"
 #include "shard/types/engine_value.h"
 #include "shard/types/hash.h"
 #include "shard/types/list.h"
@@ -13,11 +14,11 @@
 /* A value of an engine may be saved and built in one step, which must stay short. */
 #define CODEC_ENGINE_BYTES_MAX (4 << 20)
 
-/* Strings, lists, sets, sorted sets, hashes none of whose fields expires, and the types of engines that allow it. */
+/* Strings, lists, sets, sorted sets, streams, hashes none of whose fields expires, and the types of engines that allow it. */
 static inline bool codec_takes(const struct record *r)
 {
     if (r->flags & (RECORD_COLD | RECORD_TIMED)) return false;
-    if (!record_is_engine(r)) return record_type(r) < VALUE_STREAM;
+    if (!record_is_engine(r)) return true;
     const struct engine_value *v = engine_value_of(r);
     return v->type->may_be_offloaded && v->counted <= CODEC_ENGINE_BYTES_MAX;
 }
@@ -35,6 +36,7 @@ struct encoder {
         struct set_iter set;
         struct hash_iter hash;
         struct zset_iter zset;
+        struct stream_encoder stream;
         struct engine_cursor engine;
     } at;
     struct buf effects; /* the current element of an engine's value */
@@ -49,6 +51,7 @@ struct decoder {
     struct record *record;
     uint32_t filled;  /* of a blob */
     struct buf carry; /* the start of an element that goes on in the next chunk */
+    struct stream_decoder stream;
 };
 /* The record gets the key, type, expiry and stamp of `like`. */
 void decoder_feed(struct decoder *d, const struct record *like, struct bytes chunk);

@@ -1,4 +1,4 @@
-/* Compaction: when free blocks run short, the emptiest block that is at least half dead is read, and its live entries are
+/* Compaction: when free blocks run short or the file is mostly garbage, the emptiest block that is at least half dead is read, and its live entries are
  * appended again. An entry is live if its key still names it. Snapshots and fetches may name others: the block is free when
  * they have let go. */
 #include "shard/offload/tier_priv.h"
@@ -6,10 +6,17 @@
 #define FREE_BLOCKS_WANTED 8u
 #define SMALL_FILE_BLOCKS 32u /* up to here the file just grows */
 
+static bool is_sparse(const struct store *s)
+{
+    uint64_t used_blocks = s->blocks - s->free_count;
+    return !s->lacks_holes && used_blocks > SMALL_FILE_BLOCKS &&
+           used_blocks * STORE_BLOCK_BYTES > 3 * stat_get(&s->stats->live_bytes);
+}
+
 /* When the file cannot grow, a quarter of a block is worth the work too. */
 static struct block *next_block(struct store *s)
 {
-    if (s->blocks == 0 || s->free_count >= FREE_BLOCKS_WANTED) return NULL;
+    if (s->blocks == 0 || (s->free_count >= FREE_BLOCKS_WANTED && !is_sparse(s))) return NULL;
     if (!store_has_free(s, 2)) return store_emptiest(s, STORE_GRADES * 3 / 4);
     return s->blocks > SMALL_FILE_BLOCKS ? store_emptiest(s, STORE_GRADES / 2) : NULL;
 }

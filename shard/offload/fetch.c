@@ -7,6 +7,7 @@
     96u /* of the values of several chunks among them; one more may be of any size */
 #define CHAINS_MIN 256u
 #define POLL_NS 200000u
+#define LINGER_MS 50u
 
 struct tier_fetch {
     struct tier_fetch *next, *queue_next;
@@ -19,6 +20,7 @@ struct tier_fetch {
     int64_t transient_bytes;
     uint32_t pins;
     bool queued;
+    bool is_wanted; /* Background work has asked for it since the last sweep. */
 };
 
 static void push(struct fetch_queue *q, struct tier_fetch *f)
@@ -163,12 +165,19 @@ void fetch__poll(struct tier *t)
 
 /* ---- pins */
 
+static struct tier_fetch *find(const struct fetches *all, const struct db_key *key)
+{
+    struct tier_fetch *f = first_near(all, key->hash);
+    while (f != NULL && (f->key.db != key->db || !bytes_equal(f->key.name, key->name)))
+        f = f->next;
+    return f;
+}
+
 static struct tier_fetch *fetch_of(struct tier *t, const struct db_key *key)
 {
     struct fetches *all = &t->fetches;
-    struct tier_fetch *f = first_near(all, key->hash);
-    for (; f != NULL; f = f->next)
-        if (f->key.db == key->db && bytes_equal(f->key.name, key->name)) return f;
+    struct tier_fetch *f = find(all, key);
+    if (f != NULL) return f;
     if (all->count == all->chains_count) resize(all, all->count == 0 ? CHAINS_MIN : all->count * 2);
     f = mem_alloc(MEM_EXEC, sizeof *f);
     *f = (struct tier_fetch){.tier = t, .key = *key};
@@ -177,9 +186,9 @@ static struct tier_fetch *fetch_of(struct tier *t, const struct db_key *key)
     return f;
 }
 
-static void pin(struct tier *t, struct tier_fetch *f, struct tier_pin *p)
+void tier_pin(struct tier *t, const struct db_key *key, struct tier_pin *p)
 {
-    p->fetch = f;
+    struct tier_fetch *f = p->fetch = fetch_of(t, key);
     if (f->waiting == NULL) aim_at(f, db_peek(t->shard->ks, &f->key));
     f->pins++;
     p->next = f->waiting;
@@ -187,17 +196,12 @@ static void pin(struct tier *t, struct tier_fetch *f, struct tier_pin *p)
     start_reads(&t->fetches);
 }
 
-void tier_pin(struct tier *t, const struct db_key *key, struct tier_pin *p)
-{
-    pin(t, fetch_of(t, key), p);
-}
-
 /* With no memory to spare, a value that was only read is dropped again: its bytes are still on disk. So reads cannot push
  * the node over its limit, even when the disk is full. */
 static bool is_to_be_dropped(const struct tier *t, const struct tier_fetch *f)
 {
     const struct keyspace *ks = t->shard->ks;
-    return (t->is_tight || tier_settings.threshold == 0) && f->unchanged != NULL &&
+    return (t->is_tight || tier__takes_all()) && f->unchanged != NULL &&
            db_peek(ks, &f->key) == f->unchanged && !db_walk_holds(ks, f->unchanged);
 }
 
@@ -222,30 +226,49 @@ void tier_unpin(struct tier *t, struct tier_pin *p)
     tier__may_find(t);
 }
 
-/* ---- for work that looks again in each slice: the pins last until the next tick */
+/* ---- Background work asks again in each slice, and its pins last until it stops asking. */
 
 static void linger(struct tier_pin *p)
 {
-    struct fetches *all = &p->fetch->tier->fetches;
-    p->next = all->lingering;
-    all->lingering = p;
+    struct tier *t = p->fetch->tier;
+    p->fetch->is_wanted = true;
+    p->next = t->fetches.lingering;
+    t->fetches.lingering = p;
+    if (!timer_armed(&t->fetches.sweep))
+        reactor_arm(&t->shard->reactor, &t->fetches.sweep, LINGER_MS);
 }
 
-void fetch__in_background(struct db_tier *plug, const struct db_key *key)
+/* The caller may be another shard's thread. */
+bool fetch__in_background(struct db_tier *plug, const struct db_key *key)
 {
     struct tier *t = tier__of(plug);
-    struct tier_fetch *f = fetch_of(t, key);
-    if (f->waiting != NULL) return;
+    struct tier_fetch *f = find(&t->fetches, key);
+    const struct record *r = db_peek(t->shard->ks, key);
+    if (f != NULL) f->is_wanted = true;
+    if (r == NULL || !record_is_cold(r)) return true;
+    if (f != NULL && f->waiting != NULL) return false;
+    struct slab *own = slab_use(t->shard->slab);
     struct tier_pin *p = mem_alloc(MEM_EXEC, sizeof *p);
     p->ready = linger;
-    pin(t, f, p);
+    tier_pin(t, key, p);
+    (void)slab_use(own);
+    reactor_wake(&t->shard->reactor);
+    return false;
 }
 
-void fetch__tick(struct tier *t)
+void fetch__sweep(struct timer *timer)
 {
-    for (struct tier_pin *p; (p = t->fetches.lingering) != NULL;) {
-        t->fetches.lingering = p->next;
+    struct tier *t = container_of(timer, struct tier, fetches.sweep);
+    for (struct tier_pin **link = &t->fetches.lingering, *p; (p = *link) != NULL;) {
+        if (p->fetch->is_wanted) {
+            link = &p->next;
+            continue;
+        }
+        *link = p->next;
         tier_unpin(t, p);
         mem_free(MEM_EXEC, p, sizeof *p);
     }
+    for (struct tier_pin *p = t->fetches.lingering; p != NULL; p = p->next)
+        p->fetch->is_wanted = false;
+    if (t->fetches.lingering != NULL) reactor_arm(&t->shard->reactor, timer, LINGER_MS);
 }

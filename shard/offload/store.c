@@ -12,10 +12,12 @@
 #include "shard/base/assert.h"
 #include "shard/base/log.h"
 #include "shard/base/stat.h"
+#include "shard/rt/io_hole.h"
 
 #define PAGE_BYTES 4096u
 #define WRITES_MAX 8u
-#define FAILED_MAX 16u /* blocks that stay in memory because the disk refused them */
+#define SPARE_BLOCKS 12u /* So many free blocks keep their space on disk. */
+#define FAILED_MAX 16u   /* blocks that stay in memory because the disk refused them */
 /* Left free for the log, which may share the file system: a twentieth of it, at most this. */
 #define SPARE_BYTES_MAX (UINT64_C(1) << 30)
 /* Buffers have a bound of their own and, like those of the log, do not count against maxmemory. */
@@ -126,17 +128,25 @@ static uint32_t alignment_of(int fd)
     return PAGE_BYTES;
 }
 
-bool store_create(struct store *s, const char *dir)
+int store_open_file(const char *dir)
 {
     char path[PATH_MAX + 32];
-    if (mkdir(dir, 0755) != 0 && errno != EEXIST) return false;
-    s->fd = open(dir, O_TMPFILE | O_RDWR | O_CLOEXEC, 0600);
-    if (s->fd < 0) { /* not all file systems have it */
-        (void)snprintf(path, sizeof path, "%s/offload-XXXXXX", dir);
-        s->fd = mkostemp(path, O_CLOEXEC);
-        if (s->fd < 0) return false;
-        (void)unlink(path);
-    }
+    if (dir[0] == '\0') dir = ".";
+    if (mkdir(dir, 0755) != 0 && errno != EEXIST) return -1;
+    int fd = open(dir, O_TMPFILE | O_RDWR | O_CLOEXEC, 0600);
+    if (fd >= 0) return fd;
+    /* Not all file systems have O_TMPFILE. */
+    (void)snprintf(path, sizeof path, "%s/offload-XXXXXX", dir);
+    fd = mkostemp(path, O_CLOEXEC);
+    if (fd >= 0) (void)unlink(path);
+    return fd;
+}
+
+bool store_has_file(struct store *s)
+{
+    if (s->fd >= 0) return true;
+    s->fd = store_open_file(tier_settings.dir);
+    if (s->fd < 0) return false;
     stat_set(&s->stats->direct_files, fcntl(s->fd, F_SETFL, O_DIRECT | O_NOATIME) == 0);
     s->align = alignment_of(s->fd);
     if (cipher_writes()) s->encrypts = cipher_new(s->cipher_head);
@@ -153,16 +163,56 @@ static bool file_system_has_room(const struct store *s)
     return fs.f_bavail >= fs.f_blocks / 20 || fs.f_bavail * fs.f_frsize >= SPARE_BYTES_MAX;
 }
 
-static bool grow(struct store *s)
+static uint64_t blocks_max(const struct store *s)
 {
     uint64_t max = tier_settings.max_disk_bytes;
-    if (max != 0 && s->blocks >= max / s->shards / STORE_BLOCK_BYTES) return false;
-    if (s->failed_count > 0 || !file_system_has_room(s)) return false;
-    struct block *b = mem_alloc(MEM_EXEC, sizeof *b);
-    *b = (struct block){.owner.release = release_record, .store = s, .index = s->blocks++};
+    return max == 0 ? UINT32_MAX : max / s->shards / STORE_BLOCK_BYTES;
+}
+
+static bool grow(struct store *s)
+{
+    if (s->blocks >= blocks_max(s) || s->failed_count > 0) return false;
+    if (!store_has_file(s) || !file_system_has_room(s)) return false;
+    struct block *b = s->holes;
+    if (b == NULL) {
+        b = mem_alloc(MEM_EXEC, sizeof *b);
+        *b = (struct block){.owner.release = release_record, .store = s, .index = s->blocks};
+    }
+    s->blocks++;
     stat_bump(&s->stats->file_bytes, STORE_BLOCK_BYTES);
     list_by_use(b);
     return true;
+}
+
+static void shrink(struct store *s);
+
+static void on_punched(struct io_op *op, int32_t result)
+{
+    struct store *s = container_of(op, struct store, punch);
+    struct block *b = s->punched;
+    s->punched = NULL;
+    if (result < 0) {
+        s->lacks_holes = result == -EOPNOTSUPP;
+        list_by_use(b);
+        return;
+    }
+    move_to(&s->holes, b);
+    s->blocks--;
+    stat_bump(&s->stats->file_bytes, -(uint64_t)STORE_BLOCK_BYTES);
+    shrink(s);
+}
+
+/* Punches one hole at a time, so that reads and the WAL get their turns on the disk. A file above
+ * its size limit keeps only the two free blocks that spilling needs. */
+static void shrink(struct store *s)
+{
+    uint32_t spare = s->blocks > blocks_max(s) ? 2 : SPARE_BLOCKS;
+    if (s->free_count <= spare || s->punched != NULL || s->lacks_holes) return;
+    s->punched = s->free;
+    unlist(s->punched);
+    s->free_count--;
+    s->punch.done = on_punched;
+    io_punch_hole(s->io, &s->punch, s->fd, position_of(s->punched), STORE_BLOCK_BYTES);
 }
 
 bool store_has_free(struct store *s, uint32_t blocks)
@@ -248,8 +298,9 @@ uint8_t *store_append(struct store *s, uint32_t bytes, struct extent *at_out)
     return (uint8_t *)b->write->iov.iov_base + at_out->offset;
 }
 
-void store_retry(struct store *s)
+void store_tend(struct store *s)
 {
+    shrink(s);
     while (s->set_aside != NULL)
         list_by_use(s->set_aside);
     if (s->writing > 0) return; /* one of them may be the last retry */

@@ -1,6 +1,7 @@
 /* shard/offload/store.h: one shard's file, an array of blocks. Entries are appended to a block in memory, which is written once,
  * when it is full, and used again when none of its entries is referenced any more. The file has no name, so it goes with
- * the process however that ends, and it is never synced. */
+ * the process however that ends, and it is never synced. Spare blocks become holes, so the file takes less space when
+ * values go. */
 #ifndef MOON_OFFLOAD_STORE_H
 #define MOON_OFFLOAD_STORE_H
 
@@ -35,11 +36,15 @@ struct store {
     struct io *io;
     struct tier_stats *stats;
     uint32_t shards; /* each gets an equal share of the size limit */
-    int fd;
-    uint32_t align; /* of reads and writes */
-    uint32_t blocks, free_count, writing, failed_count;
+    int fd;          /* -1 until the file is created. */
+    uint32_t align;  /* of reads and writes */
+    uint32_t blocks; /* Holes do not count. */
+    uint32_t free_count, writing, failed_count;
     uint64_t serials;
-    struct block *open, *free, *failed, *set_aside, *graded[STORE_GRADES];
+    struct block *open, *free, *holes, *failed, *set_aside, *graded[STORE_GRADES];
+    struct block *punched; /* The block that is becoming a hole, or NULL. */
+    struct io_op punch;
+    bool lacks_holes; /* The file system cannot punch holes. */
     /* entry.c */
     struct cipher *encrypts, *decrypts;
     uint8_t cipher_head[CIPHER_HEAD_BYTES];
@@ -47,10 +52,13 @@ struct store {
     uint32_t incompressible; /* chunks since the last one that was compressed */
 };
 
-/* io, stats and shards are set. False: errno says why. */
-MUST_CHECK bool store_create(struct store *s, const char *dir);
-/* Once a second: failed writes are tried again, and blocks that were set aside may be compacted again. */
-void store_retry(struct store *s);
+/* Creates an unnamed file in the directory. Returns -1 and sets errno if that fails. */
+MUST_CHECK int store_open_file(const char *dir);
+/* Creates the store's file unless it exists. Returns false if that fails. */
+bool store_has_file(struct store *s);
+/* Call it once a second. It retries failed writes, lets blocks that were set aside be compacted
+ * again, and gives spare blocks back to the file system. */
+void store_tend(struct store *s);
 
 /* Are so many blocks free? Grows the file if it may. */
 bool store_has_free(struct store *s, uint32_t blocks);

@@ -7,7 +7,7 @@
  * few readers have pinned, would otherwise cost all keys. */
 #include "shard/offload/tier.h"
 
-#include <errno.h>
+#include <unistd.h>
 
 #include "shard/base/budget.h"
 #include "shard/base/log.h"
@@ -60,8 +60,9 @@ static void set_full(struct tier *t, bool full)
         "offload",
         "no more values can be offloaded (%s{reason}): maxmemory-policy applies until there is "
         "room again. Free space in disk-offload-dir, or raise disk-offload-max-size",
-        t->store.failed_count > 0 ? "the disk refuses writes"
-                                  : "the size limit is reached or the disk is nearly full");
+        t->store.failed_count > 0 || t->store.fd < 0
+            ? "the disk refuses writes"
+            : "the size limit is reached or the disk is nearly full");
 }
 
 void tier__set_drained(struct tier *t)
@@ -83,6 +84,7 @@ void tier__add_missed(struct tier *t, int64_t bytes)
 static int64_t last_excess(const struct tier *t)
 {
     uint64_t all = UINT64_MAX >> (64 - t->shard->count);
+    if (!tier_settings.enabled) return t->over_limit;
     if ((atomic_load(&full_shards) | atomic_load(&drained_shards)) != all) return 0;
     return t->over_limit - atomic_load(&missed_bytes);
 }
@@ -123,12 +125,18 @@ static int64_t excess(struct db_tier *plug)
     return last_excess(tier__of(plug));
 }
 
+static bool is_behind(struct db_tier *plug)
+{
+    return tier_is_behind(tier__of(plug));
+}
+
 /* ---- the work */
 
 static bool wants_to_spill(const struct tier *t)
 {
     const struct spill *s = &t->spill;
     if (s->record != NULL) return true;
+    if (!tier_settings.enabled) return false;
     if (t->over_threshold <= 0 && tier_settings.threshold != 0) return false;
     bool drained = (atomic_load(&drained_shards) & bit_of(t)) && t->missed_bytes == 0;
     if (t->over_limit > 0 && !drained) return true;
@@ -227,7 +235,7 @@ void tier_poll(struct tier *t)
         t->kept_up_to = db_grown_bytes(t->shard->ks);
     t->loaded_now = false;
     weigh(t);
-    if (t->over_threshold > 0) wake_others(t);
+    if (t->over_threshold > 0 && tier_settings.enabled) wake_others(t);
     if (!store_is_busy(&t->store) && (can_spill(t) || compact__can_step(t)))
         task_wake(&t->shard->reactor.tasks, &t->task);
 }
@@ -235,7 +243,7 @@ void tier_poll(struct tier *t)
 void tier__may_find(struct tier *t)
 {
     t->spill.may_find = true;
-    if (tier_settings.threshold != 0) return;
+    if (!tier__takes_all()) return;
     t->spill.rest_until_ms = 0;
     task_wake(&t->shard->reactor.tasks, &t->task);
 }
@@ -263,25 +271,28 @@ static void on_tick(struct timer *timer)
 {
     struct tier *t = container_of(timer, struct tier, tick);
     reactor_arm(&t->shard->reactor, timer, TICK_MS);
-    fetch__tick(t);
-    if (++t->ticks % RETRY_TICKS == 0) store_retry(&t->store);
+    if (++t->ticks % RETRY_TICKS == 0) store_tend(&t->store);
+    if (tier_settings.enabled) (void)store_has_file(&t->store);
     if (tier_disk_is_full() && store_has_free(&t->store, 2)) set_full(t, false);
     if (t->min_value_bytes != tier_settings.min_value_bytes) tier__may_find(t);
     t->min_value_bytes = tier_settings.min_value_bytes;
 }
 
-struct tier *tier_open(struct shard *s, const char *dir, struct buf *why)
+bool tier_can_use(const char *dir)
+{
+    int fd = store_open_file(dir);
+    if (fd >= 0) (void)close(fd);
+    return fd >= 0;
+}
+
+struct tier *tier_open(struct shard *s)
 {
     struct tier *t = mem_zalloc(MEM_EXEC, sizeof *t);
-    t->store = (struct store){.io = s->io, .stats = &t->stats, .shards = s->count};
-    if (!store_create(&t->store, dir)) {
-        buf_addf(why, "%s", strerror(errno));
-        mem_free(MEM_EXEC, t, sizeof *t);
-        return NULL;
-    }
+    t->store = (struct store){.io = s->io, .stats = &t->stats, .shards = s->count, .fd = -1};
     t->plug = (struct db_tier){.load = tier__load_now,
                                .copy = tier__copy_now,
                                .fetch = fetch__in_background,
+                               .is_behind = is_behind,
                                .opened = opened,
                                .reads = reads,
                                .save_later = saving__add,
@@ -292,8 +303,11 @@ struct tier *tier_open(struct shard *s, const char *dir, struct buf *why)
     t->task = (struct task){.run = run, .name = "offload"};
     t->tick = (struct timer){.fire = on_tick};
     if (s->count > 1) t->hints = mem_zalloc(MEM_EXEC, TIER_HINTS * sizeof *t->hints);
+    t->fetches.sweep.fire = fetch__sweep;
     spill__init(&t->spill);
+    t->spill.may_find = true;
     reactor_arm(&s->reactor, &t->tick, TICK_MS);
     db_set_tier(s->ks, &t->plug);
+    reactor_wake(&s->reactor);
     return t;
 }

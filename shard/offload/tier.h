@@ -8,8 +8,10 @@
 
 struct tier;
 
-/* Before the shard has data. NULL: *why says what is wrong with the directory. */
-MUST_CHECK struct tier *tier_open(struct shard *s, const char *dir, struct buf *why);
+/* Tests whether a file can be created in the directory. If not, errno says why. Any thread. */
+MUST_CHECK bool tier_can_use(const char *dir);
+/* The shard may have data already, and the caller may be another thread that holds it. */
+struct tier *tier_open(struct shard *s);
 /* At the start of each pass: takes in what was read, and looks at the memory in use. */
 void tier_poll(struct tier *t);
 bool tier_pending(const struct tier *t); /* tier_poll() has work */

@@ -18,6 +18,7 @@ struct fetches {
     uint32_t chains_count, count, reading, large_chunks;
     struct fetch_queue small, large, steppable; /* the first two: not started yet */
     struct tier_pin *lingering;                 /* of fetch__in_background(), once they are ready */
+    struct timer sweep;
 };
 
 struct spill {
@@ -87,6 +88,11 @@ static inline struct tier *tier__of(struct db_tier *plug)
     return container_of(plug, struct tier, plug);
 }
 
+static inline bool tier__takes_all(void)
+{
+    return tier_settings.enabled && tier_settings.threshold == 0;
+}
+
 /* ---- tier.c */
 void tier__set_drained(
     struct tier *t); /* it has offloaded all that it can, and that was not enough */
@@ -109,8 +115,8 @@ struct record *tier__copy_now(struct db_tier *plug, const struct record *r);
 
 /* ---- fetch.c */
 void fetch__poll(struct tier *t);
-void fetch__in_background(struct db_tier *plug, const struct db_key *key);
-void fetch__tick(struct tier *t);
+bool fetch__in_background(struct db_tier *plug, const struct db_key *key);
+void fetch__sweep(struct timer *timer);
 bool fetch__is_pinned(const struct tier *t, uint64_t hash);
 void fetch__opened(struct tier *t, uint64_t hash);
 

@@ -8,7 +8,7 @@
  * Received bytes are packed into one pool that starts anew with each turn; when it is full, the rest
  * of the ready streams are first in the next turn.
  *
- * Files have no readiness, so one helper thread runs their operations in order and rings the same
+ * Files have no readiness, so helper threads run their operations and ring the same
  * eventfd that io_wake() rings. Only `inbox`, `outbox` and `quit` are shared, under `lock`. */
 #include "shard/rt/io_priv.h"
 
@@ -32,6 +32,7 @@
 
 #define EPOLL_EVENTS_MAX 512
 #define HELPER_STACK_BYTES (128u << 10)
+#define READERS_MAX 8u
 
 enum stream_state {
     SENDING = 1 << 0, /* on_sent is owed */
@@ -48,6 +49,15 @@ enum stream_state {
 enum tag { TAG_STREAM, TAG_LISTENERS, TAG_WAKE };
 #define TAG_MASK 3ull
 
+/* A queue of file operations and the helper threads that run them. */
+struct lane {
+    struct epoll_io *io;
+    pthread_cond_t work;
+    struct io__ops inbox;
+    uint32_t unfinished, threads;
+    pthread_t thread[READERS_MAX];
+};
+
 struct epoll_io {
     struct io__base base;
     struct io__todo todo;
@@ -57,10 +67,10 @@ struct epoll_io {
     uint8_t *pool;
     size_t pool_bytes, pool_used, buffer_bytes;
 
-    pthread_t helper;
     pthread_mutex_t lock;
-    pthread_cond_t work;
-    struct io__ops inbox, outbox; /* outbox: done, the result in io__request.count */
+    /* Reads overlap and never wait for a sync. All other operations run in order. */
+    struct lane reads, others;
+    struct io__ops outbox; /* done, the result in io__request.count */
     bool quit;
     struct epoll_event events[EPOLL_EVENTS_MAX];
 };
@@ -76,64 +86,98 @@ static void *tagged(const void *p, enum tag tag)
     return (void *)((uintptr_t)p | (uintptr_t)tag);
 }
 
-/* ---- the helper thread */
+/* ---- the helper threads */
 
 static void *helper_main(void *arg)
 {
-    struct epoll_io *e = arg;
+    struct lane *l = arg;
+    struct epoll_io *e = l->io;
     pthread_mutex_lock(&e->lock);
     while (true) {
-        while (e->inbox.head == NULL && !e->quit)
-            pthread_cond_wait(&e->work, &e->lock);
-        struct io_op *op = io__ops_pop(&e->inbox);
+        while (l->inbox.head == NULL && !e->quit)
+            pthread_cond_wait(&l->work, &e->lock);
+        struct io_op *op = io__ops_pop(&l->inbox);
         if (op == NULL) break; /* quit, and everything asked for is done */
         pthread_mutex_unlock(&e->lock);
         io__request(op)->count = (uint64_t)(int64_t)io__request_run(io__request(op));
         pthread_mutex_lock(&e->lock);
         bool first = e->outbox.head == NULL;
         io__ops_push(&e->outbox, op);
+        l->unfinished--;
         if (first) io_wake(&e->base.io);
     }
     pthread_mutex_unlock(&e->lock);
     return NULL;
 }
 
-static int helper_open(struct epoll_io *e)
+static int add_helper(struct lane *l)
 {
     sigset_t all, before;
     pthread_attr_t attr;
-    io__ops_init(&e->inbox);
-    io__ops_init(&e->outbox);
-    pthread_mutex_init(&e->lock, NULL);
-    pthread_cond_init(&e->work, NULL);
     pthread_attr_init(&attr);
     (void)pthread_attr_setstacksize(&attr, HELPER_STACK_BYTES);
     sigfillset(&all); /* signals belong to the main thread */
     pthread_sigmask(SIG_SETMASK, &all, &before);
-    int rc = pthread_create(&e->helper, &attr, helper_main, e);
+    int rc = pthread_create(&l->thread[l->threads], &attr, helper_main, l);
     pthread_sigmask(SIG_SETMASK, &before, NULL);
     pthread_attr_destroy(&attr);
+    l->threads += rc == 0;
     return -rc;
+}
+
+static void lane_open(struct lane *l, struct epoll_io *e)
+{
+    l->io = e;
+    io__ops_init(&l->inbox);
+    pthread_cond_init(&l->work, NULL);
+}
+
+static void lane_close(struct lane *l)
+{
+    pthread_cond_broadcast(&l->work);
+    for (uint32_t i = 0; i < l->threads; i++)
+        pthread_join(l->thread[i], NULL);
+    pthread_cond_destroy(&l->work);
+}
+
+static int helper_open(struct epoll_io *e)
+{
+    io__ops_init(&e->outbox);
+    pthread_mutex_init(&e->lock, NULL);
+    lane_open(&e->reads, e);
+    lane_open(&e->others, e);
+    return add_helper(&e->others);
 }
 
 static void helper_close(struct epoll_io *e)
 {
     pthread_mutex_lock(&e->lock);
     e->quit = true;
-    pthread_cond_signal(&e->work);
     pthread_mutex_unlock(&e->lock);
-    pthread_join(e->helper, NULL);
+    lane_close(&e->reads);
+    lane_close(&e->others);
+}
+
+/* Readers are started as they are needed. If none can be, reads run with the other operations. */
+static struct lane *lane_for(struct epoll_io *e, struct io_op *op)
+{
+    struct lane *l = &e->reads;
+    if (io__request(op)->kind != IO__READ) return &e->others;
+    if (l->unfinished >= l->threads && l->threads < READERS_MAX) (void)add_helper(l);
+    return l->threads > 0 ? l : &e->others;
 }
 
 static void ops_start(struct epoll_io *e)
 {
     if (e->base.ops.head == NULL) return;
     pthread_mutex_lock(&e->lock);
-    *e->inbox.tail = e->base.ops.head;
-    e->inbox.tail = e->base.ops.tail;
-    pthread_cond_signal(&e->work);
+    for (struct io_op *op; (op = io__ops_pop(&e->base.ops)) != NULL;) {
+        struct lane *l = lane_for(e, op);
+        io__ops_push(&l->inbox, op);
+        l->unfinished++;
+        pthread_cond_signal(&l->work);
+    }
     pthread_mutex_unlock(&e->lock);
-    io__ops_init(&e->base.ops);
 }
 
 static uint32_t ops_done(struct epoll_io *e)
@@ -470,7 +514,6 @@ static void epoll_free(struct io *io)
 {
     struct epoll_io *e = epoll_of(io);
     helper_close(e);
-    pthread_cond_destroy(&e->work);
     pthread_mutex_destroy(&e->lock);
     epoll_release(e);
 }

@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "shard/base/assert.h"
+#include "shard/rt/io_hole.h"
 
 /* The kernel moves at most this much per call (MAX_RW_COUNT); more only makes a short count. */
 #define FILE_BYTES_MAX 0x7ffff000u
@@ -178,6 +179,13 @@ void io__fallocate(struct io *io, struct io_op *op, int fd, uint64_t offset, uin
           (struct io__request){.kind = IO__FALLOCATE, .fd = fd, .count = len, .offset = offset});
 }
 
+void io_punch_hole(struct io *io, struct io_op *op, int fd, uint64_t offset, uint64_t len)
+{
+    assert(io->ops->kind != IO_SIM);
+    queue(io, op,
+          (struct io__request){.kind = IO__PUNCH_HOLE, .fd = fd, .count = len, .offset = offset});
+}
+
 void io__open(struct io *io, struct io_op *op, const char *path, int flags, int mode)
 {
     queue(io, op,
@@ -218,6 +226,8 @@ int32_t io__request_run(const struct io__request *r)
         return fdatasync(r->fd) == 0 ? 0 : -errno;
     case IO__FALLOCATE:
         return fallocate(r->fd, 0, (off_t)r->offset, (off_t)r->count) == 0 ? 0 : -errno;
+    case IO__PUNCH_HOLE:
+        return fallocate(r->fd, IO__HOLE_MODE, (off_t)r->offset, (off_t)r->count) == 0 ? 0 : -errno;
     case IO__OPEN:
         return io__file_open(NULL, r->path, (int)r->offset, (int)r->count);
     case IO__CLOSE:

@@ -13,11 +13,13 @@ MUST_CHECK enum rc io__epoll_open(const struct io_opts *opts, struct io **out);
 
 /* ---- file operations: kept in io_op.backend from the call until `done` */
 
+#define IO__HOLE_MODE (FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE)
 enum io__file_kind {
     IO__WRITE,
     IO__READ,
     IO__FDATASYNC,
     IO__FALLOCATE,
+    IO__PUNCH_HOLE,
     IO__OPEN,
     IO__CLOSE,
     IO__FSYNC

@@ -1,18 +1,32 @@
 /* The scripts of the node, by their SHA-1. A shard looks here only for what it has not compiled yet, so the mutex is
- * met once per script and shard. What came by EVAL is kept as long as it is one of the last EVAL_SCRIPTS_MAX (as Redis since 7.4):
- * clients that write values into their scripts would fill the memory otherwise. */
+ * met once per script and shard.
+ *
+ * Scripts are counted in holdings: one for those that a workspace has loaded, one for those that it
+ * sent by EVAL, and the same two for clients outside workspaces. Of EVAL the last EVAL_SCRIPTS_MAX
+ * stay (as in Redis since 7.4), because some clients write values into their scripts. When the
+ * cache is full, the largest holding loses its oldest script, so a tenant cannot push out the
+ * scripts of a smaller one. What was loaded outside workspaces stays until SCRIPT FLUSH. */
 #include <pthread.h>
 
 #include "shard/base/limits.h"
 #include "shard/script/script_priv.h"
 
 #define BUCKETS 4096u
+#define SEVERAL_TENANTS 1u /* The holder of scripts that more than one has added. */
+
+struct holding {
+    struct holding *next;
+    struct holder by;
+    struct source *oldest, *newest;
+    uint32_t count;
+    size_t bytes;
+};
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 /* Under the lock. */
 static struct source *buckets[BUCKETS];
-static struct source *oldest, *newest; /* of those that are not kept */
-static uint32_t loose, count;          /* of those; of all */
+static struct holding *holdings; /* None is empty. */
+static uint32_t count;
 static size_t bytes;
 static _Atomic uint64_t generation;
 
@@ -44,33 +58,88 @@ static struct source **link_of(const char sha[static SHA1_TEXT])
     return link;
 }
 
-/* ---- the order of those that are not kept */
+/* ---- holdings */
 
-static void order_add(struct source *s)
+static bool is_permanent(struct holder by)
 {
-    s->older = newest;
+    return by.loads && by.tenant == 0;
+}
+
+static struct holding **holding_link(struct holder by)
+{
+    struct holding **link = &holdings;
+    while (*link != NULL && ((*link)->by.tenant != by.tenant || (*link)->by.loads != by.loads))
+        link = &(*link)->next;
+    return link;
+}
+
+static void join(struct source *s, struct holder by)
+{
+    struct holding **link = holding_link(by);
+    if (*link == NULL) *link = mem_zalloc(MEM_SCRIPT, sizeof **link);
+    struct holding *h = s->holding = *link;
+    h->by = by;
+    s->older = h->newest;
     s->newer = NULL;
-    *(newest == NULL ? &oldest : &newest->newer) = s;
-    newest = s;
-    loose++;
+    *(h->newest == NULL ? &h->oldest : &h->newest->newer) = s;
+    h->newest = s;
+    h->count++;
+    h->bytes += size_of(s->len);
 }
 
-static void order_remove(struct source *s)
+static void leave(struct source *s)
 {
-    *(s->older == NULL ? &oldest : &s->older->newer) = s->newer;
-    *(s->newer == NULL ? &newest : &s->newer->older) = s->older;
-    loose--;
+    struct holding *h = s->holding;
+    *(s->older == NULL ? &h->oldest : &s->older->newer) = s->newer;
+    *(s->newer == NULL ? &h->newest : &s->newer->older) = s->older;
+    h->bytes -= size_of(s->len);
+    if (--h->count > 0) return;
+    *holding_link(h->by) = h->next;
+    mem_free(MEM_SCRIPT, h, sizeof *h);
 }
 
-static void forget_oldest(void)
+static void forget(struct source *s)
 {
-    struct source *s = oldest, **link = link_of(s->sha);
+    struct source **link = link_of(s->sha);
     assert(*link == s);
     *link = s->next;
     count--;
-    order_remove(s);
+    leave(s);
     bytes -= size_of(s->len);
     script__source_drop(s);
+}
+
+/* Returns the holding that makes room for a new script, or NULL. A tenant takes room only from
+ * holdings that are larger than its own would be. */
+static struct holding *who_yields(struct holder by, size_t size)
+{
+    struct holding *own = *holding_link(by), *largest = NULL;
+    for (struct holding *h = holdings; h != NULL; h = h->next)
+        if (!is_permanent(h->by) && (largest == NULL || h->bytes > largest->bytes)) largest = h;
+    if (by.tenant == 0 || largest == NULL) return largest;
+    return largest->bytes > (own != NULL ? own->bytes : 0) + size ? largest : own;
+}
+
+static bool make_room(struct holder by, size_t size)
+{
+    struct holding *own = *holding_link(by);
+    if (size > SCRIPTS_BYTES_MAX) return false;
+    if (own != NULL && !by.loads && own->count >= EVAL_SCRIPTS_MAX) forget(own->oldest);
+    for (struct holding *h; bytes + size > SCRIPTS_BYTES_MAX; forget(h->oldest))
+        if ((h = who_yields(by, size)) == NULL) return false;
+    return true;
+}
+
+/* A script that two hold must not go with the scripts of one of them. */
+static void add_holder(struct source *s, struct holder by)
+{
+    struct holder was = s->holding->by;
+    if (is_permanent(was)) return;
+    if (!is_permanent(by) && by.tenant != was.tenant) by.tenant = SEVERAL_TENANTS;
+    by.loads |= was.loads;
+    if (by.tenant == was.tenant && by.loads == was.loads) return;
+    leave(s);
+    join(s, by);
 }
 
 /* ---- use */
@@ -84,46 +153,33 @@ struct source *script__cache_find(const char sha[static SHA1_TEXT])
     return s;
 }
 
-static struct source *add(const struct source *like, struct bytes text, bool keep)
+static struct source *add(const struct source *like, struct bytes text, struct holder by)
 {
     size_t size = size_of(text.len);
-    while (oldest != NULL && (loose >= EVAL_SCRIPTS_MAX || bytes + size > SCRIPTS_BYTES_MAX))
-        forget_oldest();
-    if (bytes + size > SCRIPTS_BYTES_MAX) return NULL;
+    if (!make_room(by, size)) return NULL;
     struct source *s = mem_try_alloc(MEM_SCRIPT, size);
     if (s == NULL) return NULL;
-    *s = (struct source){
-        .refs = 1, .flags = like->flags, .kept = keep, .skip = like->skip, .len = text.len};
+    *s = (struct source){.refs = 1, .flags = like->flags, .skip = like->skip, .len = text.len};
     memcpy(s->sha, like->sha, SHA1_TEXT);
     if (text.len > 0) memcpy(s->text, text.data, text.len);
     *link_of(s->sha) = s; /* the end of its bucket */
-    if (!keep) order_add(s);
+    join(s, by);
     bytes += size;
     count++;
     return s;
 }
 
-struct source *script__cache_add(const struct source *like, struct bytes text, bool keep)
+struct source *script__cache_add(const struct source *like, struct bytes text, struct holder by)
 {
     pthread_mutex_lock(&lock);
     struct source *s = *link_of(like->sha);
-    if (s == NULL) {
-        s = add(like, text, keep);
-    } else if (keep && !s->kept) {
-        order_remove(s);
-        s->kept = true;
-    }
+    if (s == NULL)
+        s = add(like, text, by);
+    else
+        add_holder(s, by);
     if (s != NULL) share(s);
     pthread_mutex_unlock(&lock);
     return s;
-}
-
-bool script__cache_keeps_for_tenant(size_t len)
-{
-    pthread_mutex_lock(&lock);
-    bool keeps = bytes + size_of(len) <= SCRIPTS_BYTES_MAX / 2;
-    pthread_mutex_unlock(&lock);
-    return keeps;
 }
 
 uint64_t script__cache_generation(void)
@@ -134,15 +190,8 @@ uint64_t script__cache_generation(void)
 void script__cache_flush(void)
 {
     pthread_mutex_lock(&lock);
-    for (uint32_t i = 0; i < BUCKETS; i++)
-        while (buckets[i] != NULL) {
-            struct source *s = buckets[i];
-            buckets[i] = s->next;
-            script__source_drop(s);
-        }
-    oldest = newest = NULL;
-    loose = count = 0;
-    bytes = 0;
+    while (holdings != NULL)
+        forget(holdings->oldest);
     atomic_fetch_add_explicit(&generation, 1, memory_order_release);
     pthread_mutex_unlock(&lock);
 }

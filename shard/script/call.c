@@ -177,6 +177,13 @@ static bool may_commit(struct script *s, const struct request *rq)
     return s->run->committed;
 }
 
+static bool waits_for_disk(const struct script *s, const struct request *rq)
+{
+    const struct script_host *host = script__host();
+    return unlikely(host->waits_for_disk != NULL) && !s->run->committed && !s->run->confined &&
+           rq->spec->run != NULL && host->waits_for_disk(s->shard, rq);
+}
+
 static const char *run_again(struct run *r)
 {
     /* It can only come to this if the proof of confined.c is wrong. */
@@ -249,7 +256,7 @@ static const char *run_command(struct script *s, const struct bytes *argv, uint3
         return NULL;
     }
     if (rq.spec->run != NULL && !place(s, &rq, &sh->scratch)) return run_again(r);
-    if (!may_commit(s, &rq)) return run_again(r);
+    if (waits_for_disk(s, &rq) || !may_commit(s, &rq)) return run_again(r);
     if (rq.spec->run == NULL) return run_here(s, &rq, &reply);
     why = script__host()->refuse_keys(&rq, r->one_slot ? &r->slot : NULL);
     if (why != NULL) return why;

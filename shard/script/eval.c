@@ -390,6 +390,11 @@ void script__execute(struct exec *x, struct script *s, struct run *r, uint32_t f
     sh->ticks = ticks; /* the commands inside have moved it: the script's time is all of it */
 }
 
+static struct holder holder_of(struct bytes scope, bool loads)
+{
+    return (struct holder){.tenant = work_memory_for(scope).tenant, .loads = loads};
+}
+
 static void eval(struct exec *x, bool by_sha, bool read_only)
 {
     struct run r = {.read_only = read_only};
@@ -409,7 +414,7 @@ static void eval(struct exec *x, bool by_sha, bool read_only)
         f = script__function_of_sha(s, x->argv[1], x->reply);
         if (f == NULL && x->reply->errored == errored) reply_error(x->reply, NO_SUCH_SCRIPT);
     } else {
-        f = script__function_of_text(s, x->argv[1], false, x->reply);
+        f = script__function_of_text(s, x->argv[1], holder_of(r.scope, false), x->reply);
     }
     if (f == NULL) return;
     r.name = bytes_view(f->source->sha, SHA1_TEXT);
@@ -446,8 +451,9 @@ static void cmd_load(struct exec *x)
         reply_error(x->reply, NOT_ENOUGH_MEMORY);
         return;
     }
-    bool keeps = !(x->access & ACCESS_SCOPED) || script__cache_keeps_for_tenant(x->argv[2].len);
-    const struct function *f = script__function_of_text(s, x->argv[2], keeps, x->reply);
+    struct bytes scope = x->access & ACCESS_SCOPED ? script__host()->caller_scope() : BYTES_LIT("");
+    const struct function *f =
+        script__function_of_text(s, x->argv[2], holder_of(scope, true), x->reply);
     if (f != NULL) reply_bulk(x->reply, bytes_view(f->source->sha, SHA1_TEXT));
 }
 

@@ -19,7 +19,9 @@ struct script_host {
     const char *(*refuse)(const struct request *rq, bool wrote);
     /* Before that, for a caller in a workspace: rewrites the request, or returns the error. */
     const char *(*confine)(struct shard *s, struct bytes scope, struct request *rq);
-    /* The same about a whole script, by what its flags say that it needs. NULL: all may run. */
+    /* The prefix of the workspace whose client sent the running command. May be NULL. */
+    struct bytes (*caller_scope)(void);
+    /* The same as `refuse` about a whole script, by what its flags say that it needs. NULL: all may run. */
     const char *(*refuse_script)(bool writes, bool fresh_data);
     bool (*in_cluster)(void); /* for the flag no-cluster; NULL: never */
     bool (*allows)(
@@ -31,6 +33,9 @@ struct script_host {
     bool (*widen)(struct shard *s, uint64_t shards, bool may_repeat);
     /* The script is about to do the first thing that cannot be done twice. False: as above. NULL: it always may. */
     bool (*commits)(struct shard *s);
+    /* True if the command needs an offloaded value. The script is then to end, and runs again when
+     * the value is in memory. It is asked only before the script commits. May be NULL. */
+    bool (*waits_for_disk)(struct shard *s, const struct request *rq);
     /* In cluster mode: why the command must not run here; NULL: it may. *slot: of the keys so far, SCRIPT_NO_SLOT at first;
      * those of the command must be of it, too. NULL: they need not. */
     const char *(*refuse_keys)(const struct request *rq, uint16_t *slot);

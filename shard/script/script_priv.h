@@ -49,20 +49,23 @@ MUST_CHECK bool script__library_line(struct bytes text, struct buf *name_out, si
 /* ---- cache.c: the scripts of the node. Immutable once there; counted references. Any thread. */
 struct source {
     _Atomic uint32_t refs;
-    uint32_t flags; /* enum script_flag */
-    bool kept;      /* by SCRIPT LOAD: it stays until SCRIPT FLUSH */
+    uint32_t flags;          /* enum script_flag */
+    struct holding *holding; /* Under the lock: whose it is. */
     char sha[SHA1_TEXT];
     struct source *next;          /* of its bucket */
-    struct source *older, *newer; /* not kept: in the order they came */
+    struct source *older, *newer; /* of its holding, in the order they came */
     size_t skip, len;
     uint8_t text[];
 };
 /* NULL: unknown. The caller owns a reference: script__source_drop(). */
 struct source *script__cache_find(const char sha[static SHA1_TEXT]);
-/* Workspaces share the cache. Past a part of it, what they load is kept only as long as a script of EVAL. */
-bool script__cache_keeps_for_tenant(size_t len);
+/* Who adds a script. */
+struct holder {
+    uint64_t tenant; /* The hash of its workspace's prefix, or 0. */
+    bool loads;      /* It uses SCRIPT LOAD, not EVAL. */
+};
 /* Adds it, unless it is there. NULL: no room. The caller owns a reference. */
-struct source *script__cache_add(const struct source *like, struct bytes text, bool keep);
+struct source *script__cache_add(const struct source *like, struct bytes text, struct holder by);
 void script__source_drop(struct source *s);
 /* Counts the flushes: what a shard compiled before one is void. */
 uint64_t script__cache_generation(void);
@@ -158,8 +161,8 @@ static inline struct script *script__of(lua_State *l)
     return s;
 }
 /* The function of a script, compiled if need be; NULL: the error was replied. */
-const struct function *script__function_of_text(struct script *s, struct bytes text, bool keep,
-                                                struct reply *reply);
+const struct function *script__function_of_text(struct script *s, struct bytes text,
+                                                struct holder by, struct reply *reply);
 /* What a client calls a script by, in small letters. False: that is no digest. */
 MUST_CHECK bool script__sha_of(struct bytes text, char out[static SHA1_TEXT]);
 /* NULL without a reply: nobody knows this script. */

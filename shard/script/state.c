@@ -249,11 +249,11 @@ static bool read_shebang(struct bytes text, struct source *like, struct reply *r
     return ok;
 }
 
-const struct function *script__function_of_text(struct script *s, struct bytes text, bool keep,
-                                                struct reply *reply)
+const struct function *script__function_of_text(struct script *s, struct bytes text,
+                                                struct holder by, struct reply *reply)
 {
     const struct function *f = find_text(s, text);
-    if (likely(f != NULL && !keep)) return f;
+    if (likely(f != NULL && !by.loads)) return f;
     struct source like = {.refs = 0};
     int ref = LUA_NOREF;
     if (f == NULL) {
@@ -267,7 +267,7 @@ const struct function *script__function_of_text(struct script *s, struct bytes t
         like.skip = f->source->skip;
         memcpy(like.sha, f->source->sha, SHA1_TEXT);
     }
-    struct source *source = script__cache_add(&like, text, keep);
+    struct source *source = script__cache_add(&like, text, by);
     if (source == NULL) {
         luaL_unref(s->lua, LUA_REGISTRYINDEX, ref);
         reply_error(reply, "OOM the scripts of this node take all the memory that is set aside for "

@@ -1,5 +1,6 @@
 """Work in progress has one budget: what passes it fails, evicts nothing and never ends the node. Queries can be seen and killed."""
 import resource
+import signal
 
 import pytest
 
@@ -139,3 +140,34 @@ def test_without_maxmemory_writes_stop_before_the_limit_of_the_process():
         assert peak_mb(node) << 20 < figures(c)["process_memory_limit"]
         c.call("FLUSHALL")
         until(lambda: c.call_raw("SET", "k", 1) == b"+OK\r\n")
+
+
+def test_memory_stats_and_info_tell_the_replication_backlog():
+    with start_moon(args=["--repl-diskless-sync-delay", 0, "--repl-backlog-size", "1mb"]) as primary, start_moon() as replica:
+        c = primary.client(resp=3)
+        assert c.call("MEMORY", "STATS")[b"replication.backlog"] == 0
+        replica.client().call("REPLICAOF", "127.0.0.1", primary.port)
+        until(lambda: b"state=online" in c.call("INFO", "replication"))
+        replica.signal(signal.SIGSTOP)
+        c.pipeline([("SET", "k", bytes(1 << 20))] * 40)
+        until(lambda: c.call("MEMORY", "STATS")[b"clients.slaves"] > 1 << 20)
+        assert c.call("MEMORY", "STATS")[b"replication.backlog"] == figures(c)["mem_replication_backlog"] == 1 << 20
+        replica.signal(signal.SIGCONT)
+        until(lambda: figures(c)["mem_clients_slaves"] < 1 << 20)
+
+
+def test_info_counts_the_clients_that_wait_with_a_timeout():
+    def counts():
+        info = c.call("INFO", "clients")
+        return [int(info.split(b"\n" + name + b":")[1].split()[0]) for name in (b"blocked_clients", b"clients_in_timeout_table")]
+
+    with start_moon(2) as node, node.client() as c:
+        waiting = [node.client() for _ in range(4)]
+        for client, command in zip(waiting, [("BLPOP", "a", "b", 0), ("BLPOP", "a", "b", 999), ("WAIT", 1, 999_000), ("WAIT", 1, 0)], strict=True):
+            client.send(encode(command))
+        until(lambda: counts() == [4, 2])
+        c.call("RPUSH", "a", 1, 2)
+        until(lambda: counts() == [2, 1])
+        for client in waiting:
+            client.close()
+        until(lambda: counts() == [0, 0])

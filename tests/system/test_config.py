@@ -177,7 +177,7 @@ def test_each_directive_is_as_its_row_says(tmp_path):
         assert not set(notes) - set(settings(c)) - set(HIDDEN)
         for name, note in notes.items():
             now = get(c, name)
-            if name in ("port", "tls-port", "bind", "requirepass", "dir", "appendonly"):
+            if name in ("port", "tls-port", "bind", "requirepass", "dir", "appendonly", "disk-offload-dir"):
                 continue  # have tests of their own
             raw = c.call_raw("CONFIG", "SET", name, now)
             if b"immutable" in raw:

@@ -49,10 +49,11 @@ def make_all_kinds(c):
                 ["SET", "zeros", bytes(200_000)], ["RPUSH", "list", 1, "a"], ["RPUSH", "quick", *many, value(3, 70_000), 5, ""],
                 ["RPUSH", "middle", *many[:100]], ["SADD", "ints", 1, 2], ["SADD", "few", "a"], ["SADD", "set", *many, 3],
                 ["HSET", "small", "a", 1], ["HSET", "hash", *pairs, "big", value(4, 70_000)], ["ZADD", "rank", 1, "a"],
-                ["ZADD", "zset", *pairs, "-inf", "low"], ["HSET", "shrunk", "a", value(5)], ["HSET", "shrunk", "a", 1]]
+                ["ZADD", "zset", *pairs, "-inf", "low"], ["HSET", "shrunk", "a", value(5)], ["HSET", "shrunk", "a", 1],
+                ["XADD", "stream", "1-1", "big", value(6, 70_000)], ["XGROUP", "CREATE", "empty stream", "g", "$", "MKSTREAM"]]
     for command in commands:
         c.call(*command)
-    return sorted({command[1] for command in commands})
+    return sorted({command[2 if command[0] == "XGROUP" else 1] for command in commands})
 
 
 def until_within(c, limit):
@@ -122,8 +123,122 @@ def test_declared_keys_do_not_block_the_shard(c):
     assert c.call("BLPOP", "queue", 0) == [b"queue", b"job"]
     assert c.pipeline([["SWAPDB", 0, 1], ["SELECT", 1], ["GET", "k62"]])[-1] == value("62 0")
     assert count(c, "blocking_loads") == blocking
-    assert c.call("EVAL", "return redis.call('GET', 'k63')", 0) == value("63 0")
-    assert count(c, "blocking_loads") == blocking + 1
+
+
+def test_a_script_waits_for_undeclared_keys_until_it_has_written(c):
+    fill(c, range(100))
+    chill(c, *keys(100))
+    blocking = count(c, "blocking_loads")
+    total = "local n = 0 for i = ARGV[1], ARGV[2] do n = n + redis.call('STRLEN', 'k' .. math.floor(i)) end return redis.call('INCRBY', 'total', n)"
+    assert c.pipeline([["EVAL", total, 0, 0, 9], ["GET", "total"], ["EVAL", "return redis.call('APPEND', 'k10', 'x')", 0]]) == [10_000, b"10000", 1001]
+    assert count(c, "blocking_loads") == blocking
+    assert c.call("EVAL", "redis.call('INCR', 'runs') return redis.call('GET', 'k11')", 0) == value("11 0")
+    assert (c.call("GET", "runs"), count(c, "blocking_loads")) == (b"1", blocking + 1)
+    assert c.call("EVAL", total, 0, 20, 99) == 90_000  # more keys than restarts
+    assert count(c, "blocking_loads") == blocking + 1 + 80 - 64
+
+
+def test_a_stream_keeps_its_groups_and_producers(c):
+    c.pipeline([["XADD", "s", f"{i}-1", "n", i, "text", value(i, 50)] for i in range(1, 3000)])
+    sent = [c.call("XADD", "s", "IDMP", f"producer{i % 3}", i, "*", "n", i) for i in range(9)]
+    c.pipeline([["XGROUP", "CREATE", "s", group, 0] for group in ("g", "idle")] + [["XGROUP", "CREATECONSUMER", "s", "g", "silent"]])
+    c.pipeline([["XREADGROUP", "GROUP", "g", name, "COUNT", 700, "STREAMS", "s", ">"] for name in ("a", "b")])
+    c.pipeline([["XACK", "s", "g", "5-1"], ["XDEL", "s", "1-1", "7-1"], ["XCLAIM", "s", "g", "b", 0, "9-1"], ["XNACK", "s", "g", "FAIL", "IDS", 1, "11-1"],
+                ["XREADGROUP", "GROUP", "g", "c", "COUNT", 20, "CLAIM", 0, "STREAMS", "s", ">"]])
+    looks = [["XINFO", "STREAM", "s", "FULL", "COUNT", 0], ["XINFO", "STREAM", "s"], ["DEBUG", "DIGEST-VALUE", "s"]]
+    before = c.pipeline(looks)
+    chill(c, "s")
+    blocking = count(c, "blocking_loads")
+    assert c.pipeline(looks) == before
+    chill(c, "s")
+    assert c.call("XADD", "s", "IDMP", "producer1", 4, "*", "n", 4) == sent[4]
+    assert count(c, "blocking_loads") == blocking
+
+
+def test_a_cold_stream_serves_its_waiting_readers_and_remembers_their_visits():
+    with start_moon(args=ALL_COLD) as node, node.client() as c, node.client() as reader:
+        def seen():
+            until_cold(c, "s")
+            return c.call("XINFO", "STREAM", "s", "FULL")[-1][0][-1][0][3]
+
+        read = ["XREADGROUP", "GROUP", "g", "a", "STREAMS", "s", ">"]
+        c.pipeline([["XGROUP", "CREATE", "s", "g", "$", "MKSTREAM"], read])
+        first = seen()
+        until(lambda: c.call(*read) is None and seen() > first)
+        reader.send(encode([*read[:4], "BLOCK", 0, *read[4:]]))
+        until(lambda: number(c, "blocked_clients") == 1)
+        until_cold(c, "s")
+        c.call("XADD", "s", "1-1", "f", "news")
+        assert b"news" in reader.read_raw()
+
+
+@pytest.mark.parametrize("shards", [1, 3])
+def test_it_is_switched_on_and_off_while_the_node_runs(tmp_path, shards):
+    with start_moon(shards) as node, node.client() as c:
+        limit = limit_memory(c, 6 * MB)
+        fill(c, range(500), 8000)
+        with pytest.raises(ReplyError, match="No such file"):
+            c.call("CONFIG", "SET", "disk-offload", "yes", "disk-offload-dir", str(tmp_path / "no" / "such"))
+        c.call("CONFIG", "SET", "disk-offload", "yes", "disk-offload-dir", str(tmp_path / "cold"))
+        assert set(fill(c, range(500, 1500), 8000)) == {b"OK"}
+        until_within(c, limit)
+        check(c, range(1500), 8000)
+        assert count(c, "blocking_loads") < 100 < count(c, "disk_hits")  # A hint about another shard's key may be wrong.
+        assert os.readlink(offload_file(node)).startswith(str(tmp_path / "cold"))
+        with pytest.raises(ReplyError, match="restart"):
+            c.call("CONFIG", "SET", "disk-offload-dir", str(tmp_path))
+        c.call("CONFIG", "SET", "disk-offload", "no")
+        assert "OOM" in str(fill(c, range(1500, 2500), 8000)[-1])
+        c.call("CONFIG", "SET", "maxmemory", 0, "disk-offload-memory-percent", 0)
+        check(c, range(1500), 8000)
+        until(lambda: count(c, "cold_keys") == 0)
+
+
+@pytest.mark.parametrize("io", ["epoll", None])
+def test_the_file_shrinks_when_values_go(io):
+    with start_moon(1, io, args=ALL_COLD) as node, node.client() as c:
+        def space():
+            return offload_file(node).stat().st_blocks * 512
+
+        fill(c, range(4000), 8000)
+        until(lambda: count(c, "cold_keys") == 4000 and space() > 30 * MB)
+        c.call("DEL", *(f"k{i}" for i in range(4000) if i % 10))
+        until(lambda: space() < 14 * MB and count(c, "file_bytes") < 14 * MB)
+        size = offload_file(node).stat().st_size
+        fill(c, range(4000, 5500), 8000)
+        until(lambda: count(c, "cold_keys") == 1900)
+        check(c, [*range(0, 4000, 10), *range(4000, 5500, 7)], 8000)
+        assert offload_file(node).stat().st_size < size + 8 * MB  # the holes are filled again
+        c.call("FLUSHALL")
+        until(lambda: space() < 4 * MB)
+
+
+def change_cold_values(c, r):
+    """c writes to a primary, and its replica r has all values on disk."""
+    names = [f"{{a}}{i}" for i in range(300)]
+    c.pipeline([["HSET", name, "v", value(name)] for name in names] + [["JSON.SET", "{a}json", "$", '{"n":1}']])
+    until_cold(r, *names, "{a}json")
+    c.pipeline([["HINCRBY", name, "n", 1] for name in names[:100]] + [["JSON.NUMINCRBY", "{a}json", "$.n", 1]])
+    c.pipeline([["MULTI"], *(["HDEL", name, "v"] for name in names[100:]), ["SET", "{a}done", 1], ["EXEC"]])
+    until(lambda: r.call("EXISTS", "{a}done"))
+    assert count(r, "blocking_loads") == 0
+    assert r.call("DEBUG", "DIGEST") == c.call("DEBUG", "DIGEST")
+
+
+def test_a_replica_does_not_block_on_cold_values():
+    with start_moon(2, args=[*ON, "--repl-diskless-sync-delay", 0]) as primary, start_moon(3, args=ALL_COLD) as replica:
+        r = replica.client()
+        r.call("REPLICAOF", "127.0.0.1", primary.port)
+        until(lambda: b"master_link_status:up" in r.call("INFO"))
+        change_cold_values(primary.client(), r)
+
+
+def test_a_replica_in_a_cluster_does_not_block_on_cold_values():
+    with start_cluster(primaries=1, replicas=1, args=[*ALL_COLD, "--cluster-lease-time", 10000]) as cluster:
+        primary = cluster.nodes[0]
+        r = cluster.replicas_of(primary)[0].client()
+        r.call("READONLY")
+        change_cold_values(primary.client(), r)
 
 
 def test_clients_that_leave_while_they_wait(node, c):
@@ -159,6 +274,23 @@ def test_a_workspace_counts_its_values_wherever_they_are(node, c):
     c.call("EVAL", "return redis.call('RPUSH', ARGV[1], 1)", 0, ws.prefix + b"quick")  # loaded while it is open
     inside.call("DEL", *names)
     assert ws.info()["bytes"] == alone
+
+
+def test_no_search_blocks_on_cold_documents(c):
+    c.pipeline([["HSET", f"k{i}", "n", i, "word", f"w{i * 7 % 600}", "other", i % 3] for i in range(600)])
+    chill(c, *keys(600))
+    blocking = count(c, "blocking_loads")
+    c.call("FT.CREATE", "ix", "SCHEMA", "n", "NUMERIC", "word", "TEXT")
+    assert c.call("FT.SEARCH", "ix", "*", "LIMIT", 0, 0) == [600]
+    for query in (["FT.AGGREGATE", "ix", "*", *"LOAD 1 @other GROUPBY 1 @other REDUCE SUM 1 @n SORTBY 1 @other".split()],
+                  ["FT.AGGREGATE", "ix", "@n:[100 500]", "LOAD", "*"], ["FT.AGGREGATE", "ix", "*", "LOAD", "*", "LIMIT", 0, 5],
+                  ["FT.SEARCH", "ix", "*", "SORTBY", "word", "DESC"]):
+        chill(c, *keys(600))
+        from_disk = c.call(*query)
+        c.pipeline([["HLEN", key] for key in keys(600)])
+        assert c.call(*query) == from_disk and len(from_disk) > 3
+        assert count(c, "blocking_loads") == blocking, query
+    c.call("FT.DROPINDEX", "ix")
 
 
 def test_search_over_cold_hashes(c):

@@ -1,4 +1,5 @@
 """What one workspace does costs the others neither their keys nor their time."""
+import hashlib
 import itertools
 
 import pytest
@@ -51,6 +52,50 @@ def test_a_quota_evicts_neither_named_keys_nor_more_than_a_write_needs():
         c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
         until(lambda: tenant.info()["bytes"] > 1200000)
         assert "quota" in refusal(c, "SET", "x", "y") and c.call("DBSIZE") == 600
+
+
+@pytest.mark.parametrize("quota", [("BYTES", "100kb"), ("KEYS", 80)], ids=["bytes", "keys"])
+def test_a_write_that_stores_nothing_evicts_nothing(quota):
+    with start_moon(args=CACHE) as node:
+        c, text = Workspace(node, *quota).client(), "y" * 2000
+        c.pipeline([("SET", i, "x" * 1000) for i in range(200)])
+        kept = set(c.call("KEYS", "*"))
+        some = min(kept)
+        replies = c.pipeline([("SET", "new", text, "XX"), ("SET", some, text, "NX"), ("MSETNX", "new", text, some, 1), ("LPUSHX", "new", text),
+                              ("ZADD", "new", "XX", 1, text), ("SET", "new", text, "EX", "never"), ("HSET", some, "wrong type", text)])
+        assert replies[:5] == [None, None, 0, 0, 0] and set(c.call("KEYS", "*")) == kept
+        assert c.call("SET", "new", text) == b"OK" and c.call("DBSIZE") <= len(kept)
+
+
+def test_a_workspace_pushes_out_only_its_own_scripts():
+    def script(name, size):
+        return f"return '{name}' --".ljust(size, "x")
+
+    with start_moon() as node:
+        greedy, other, admin = Workspace(node).client(), Workspace(node).client(), node.client()
+        both = greedy.call("SCRIPT", "LOAD", script("both", 100))
+        loaded = [greedy.call("SCRIPT", "LOAD", script(i, 1 << 20)) for i in range(40)]
+        kept = [other.call("SCRIPT", "LOAD", script(name, size)) for name, size in [("both", 100), ("other", 1 << 20)]]
+        for c, name in (other, "sent"), (admin, "admin"):
+            c.call("EVAL", script(name, 100), 0)
+            kept.append(hashlib.sha1(script(name, 100).encode()).hexdigest())
+        loaded += [greedy.call("SCRIPT", "LOAD", script(i, 1 << 20)) for i in range(40, 70)]
+        greedy.pipeline([("EVAL", f"return {i}", 0) for i in range(600)])
+        assert admin.call("SCRIPT", "EXISTS", both, *kept, loaded[-1], loaded[0]) == [1] * 6 + [0]
+
+
+def test_unread_replies_count_toward_the_budget_of_their_workspace():
+    def figure(name):
+        return int(admin.call("INFO").split(name + b":")[1].split()[0])
+
+    with start_moon(args=["--maxmemory-work", "32mb"]) as node:
+        c, admin = Workspace(node).client(), node.client()
+        c.call("SET", "big", bytes(500_000))
+        c.send(encode(["GET", "big"]) * 200)
+        until(lambda: figure(b"work_memory_refusals") > 0)
+        assert figure(b"used_memory_clients") < 48 << 20
+        assert all(len(c.read_raw()) > 500_000 for _ in range(200))
+        until(lambda: figure(b"work_memory_held") == 0)
 
 
 def test_a_workspace_never_makes_the_node_busy():

@@ -2,6 +2,7 @@
 #include <math.h>
 
 #include "engines/search/aggregate/rows.h"
+#include "engines/search/query/awaited.h"
 #include "engines/search/query/plan.h"
 #include "engines/search/text/words.h"
 
@@ -14,6 +15,7 @@ struct making {
     struct asked asked;
     struct aggregate a;
     struct match *match;
+    struct awaited awaited;
     struct rows rows;
     struct groups *groups;
     struct rows wide; /* rows for the groups that are added at the end, in slices */
@@ -178,15 +180,25 @@ static void run_guarded(struct making *m, paced_work *work, void *arg)
     if (!guard_run(&m->guard, work, arg) && m->why.len == 0) buf_addf(&m->why, "%s", m->guard.why);
 }
 
+/* The first rows are enough for a LIMIT. */
+static bool has_enough(const struct making *m)
+{
+    const struct step *shared = m->a.shared;
+    return !m->a.is_raw && shared != NULL && shared->kind == STEP_LIMIT && m->a.steps == shared &&
+           m->rows.count >= shared->offset + shared->count;
+}
+
+static bool reads_documents(const void *making)
+{
+    const struct making *m = making;
+    return m->needs_hash && m->why.len == 0 && !has_enough(m);
+}
+
 static void on_match(void *ctx, const struct doc *doc, double score, double distance)
 {
     struct making *m = ctx;
-    const struct step *shared = m->a.shared;
     if (m->why.len > 0) return;
-    bool is_raw = m->a.is_raw;
-    /* The first rows are enough for a LIMIT. */
-    if (!is_raw && shared != NULL && shared->kind == STEP_LIMIT && m->a.steps == shared &&
-        m->rows.count >= shared->offset + shared->count) {
+    if (has_enough(m)) {
         m->total++;
         match_skip_up_to(m->match, INFINITY);
         return;
@@ -226,6 +238,8 @@ static bool begin(struct making *m, const struct engine_answer *answer, uint64_t
     a->query.plan = answer->plan;
     a->query.hidden_slots = answer->hidden_slots;
     if (!match_open(m->e->host, m->ix, &a->query, counts, &m->match, &m->why)) return false;
+    m->awaited =
+        (struct awaited){.ix = m->ix, .take = on_match, .reads = reads_documents, .ctx = m};
     match_set_timeout(m->match, a->find.timeout_ms);
     guard_set_timeout(&m->guard, a->find.timeout_ms);
     const struct column *by =
@@ -291,7 +305,7 @@ static bool make_some(struct making *m, uint64_t until)
     bool prunes = !m->matched && m->sort != NULL &&
                   (paced_is_running(&m->paced) || m->rows.count / 2 > m->sort->count);
     if (prunes && run(m, prune, m->rows.count, until)) return true;
-    m->matched = m->matched || !match_step(m->match, until, on_match, m);
+    m->matched = m->matched || !awaited_step(&m->awaited, m->match, until);
     if (m->why.len > 0 || !m->matched) return m->why.len == 0;
     uint64_t items = m->wide.count > 0   ? UINT64_MAX
                      : m->groups != NULL ? m->total + m->guard.steps
@@ -308,6 +322,7 @@ static void end(struct making *m, struct buf *out)
     if (m->match != NULL) match_close(m->match);
     buf_free(&m->why);
     buf_free(&m->folded);
+    awaited_free(&m->awaited);
     arena_free(&m->arena);
     arena_free(&m->row_arena);
     guard_free(&m->guard);

@@ -2,6 +2,7 @@
 #include <math.h>
 
 #include "engines/search/index/past.h"
+#include "engines/search/query/awaited.h"
 #include "engines/search/query/find.h"
 #include "engines/search/query/plan.h"
 #include "engines/search/text/words.h"
@@ -135,6 +136,7 @@ struct finding {
     uint64_t total;
     uint32_t yields;
     struct buf text;
+    struct awaited awaited;
     bool matched; /* all of them */
     struct paced paced;
     struct buf *out;
@@ -199,6 +201,14 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
     raise_bar(f);
 }
 
+static bool reads_documents(const void *finding)
+{
+    const struct finding *f = finding;
+    const struct field *by = f->sorting.field;
+    return by != NULL && f->sorting.yield == 0 &&
+           (f->sorting.order.by == BY_TEXT || by->unindexed) && index_labels(f->ix, by) == NULL;
+}
+
 static bool begin_finding(struct finding *f, struct engine_state *e, const struct engine_answer *a)
 {
     struct work *w = &f->w;
@@ -212,6 +222,8 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     w->query.hidden_slots = a->hidden_slots;
     w->query.plan = a->plan;
     if (!match_open(e->host, f->ix, &w->query, counts, &f->match, &w->why)) return false;
+    f->awaited =
+        (struct awaited){.ix = f->ix, .take = on_match, .reads = reads_documents, .ctx = f};
     match_set_timeout(f->match, w->find.timeout_ms);
     /* Of the nearest all are needed: those of other shards may be nearer. */
     struct order order = f->sorting.order;
@@ -253,7 +265,7 @@ static bool find_some(struct finding *f, bool may_pace, uint64_t until)
         (void)paced_run(&f->paced, prune, f, until);
         return true;
     }
-    f->matched = f->matched || !match_step(f->match, until, on_match, f);
+    f->matched = f->matched || !awaited_step(&f->awaited, f->match, until);
     if (!f->matched) return true;
     if (paced_is_running(&f->paced) || f->hits.count > LONG_ITEMS)
         return !may_pace || paced_run(&f->paced, write_found, f, until);
@@ -269,6 +281,7 @@ static void end_finding(struct finding *f, struct engine_answer *a)
     }
     end(&f->w, a->out);
     buf_free(&f->text);
+    awaited_free(&f->awaited);
     mem_free(MEM_EXEC, f, sizeof *f);
 }
 

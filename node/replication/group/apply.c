@@ -7,12 +7,15 @@
  * them. */
 #include "node/replication/group/replica.h"
 #include "shard/base/log.h"
+#include "shard/db/cold.h"
 #include "shard/exec/engines.h"
 
 #define SLICE_NS 500000u /* Time limit for applying in one event-loop iteration. */
 /* Record groups per batch. They are prefetched together, and the clock is read once per batch. */
 #define BATCH_GROUPS 32u
 #define BATCH_STRINGS 128u
+/* While a shard waits for an offloaded value, it reads those of this many later groups too. */
+#define READ_AHEAD_GROUPS 1024u
 
 /* A queue block that holds complete record groups. It counts its remaining readers, and the last
  * one to leave frees it. */
@@ -231,6 +234,48 @@ static void prefetch(const struct shard *s, const struct flow_group *groups, uin
         db_prefetch_overflow(s->ks, &keys[overflow[i]]);
 }
 
+/* Starts reading the offloaded values that a group needs. Returns true if there are none. */
+static bool fetch_values(struct shard *s, const uint8_t *data, const struct flow_group *g)
+{
+    struct journal_record_raw u;
+    bool resident = true;
+    for (size_t at = 0; at < g->bytes && (g->shards >> s->index & 1); at += u.bytes) {
+        if (journal_record_decode(data + at, g->bytes - at, &u) != RC_OK) break;
+        resident &= shard_prefetch_for(s, &u);
+    }
+    return resident;
+}
+
+static void read_ahead(struct shard *s, struct reader r, uint32_t flow)
+{
+    struct flow_group g;
+    for (uint32_t n = 0; n < READ_AHEAD_GROUPS && r.block != NULL; n++) {
+        if (r.at == r.block->bytes.len) {
+            r = (struct reader){.block = r.block->next};
+            continue;
+        }
+        if (!scan(&r, r.at, flow, &g)) return;
+        (void)fetch_values(s, r.block->bytes.data + r.at, &g);
+        r.at += g.bytes;
+    }
+}
+
+/* Returns how many of the reader's next groups can be applied without blocking on the disk. If
+ * that is none, the shard serves others and tries again soon. */
+static uint32_t count_resident(struct flow_worker *fw, uint32_t flow,
+                               const struct flow_group *groups, uint32_t count)
+{
+    struct shard *s = &fw->worker->shard;
+    const struct reader *r = &appliers[s->index].readers[flow];
+    uint32_t n = 0;
+    for (size_t at = r->at; n < count && fetch_values(s, r->block->bytes.data + at, &groups[n]);)
+        at += groups[n++].bytes;
+    if (n > 0) return n;
+    read_ahead(s, *r, flow);
+    flow__retry(fw);
+    return 0;
+}
+
 static bool load_strings(struct shard *s, struct reader *r)
 {
     assert(r->block->type == FLOW_SNAPSHOT && flows.loading);
@@ -267,6 +312,8 @@ static bool apply_batch(struct flow_worker *fw, uint32_t flow)
         return false;
     }
     if (r->block->type == FLOW_RECORDS && count > 1) prefetch(s, groups, count);
+    if (unlikely(db_tier(s->ks) != NULL)) count = count_resident(fw, flow, groups, count);
+    if (count == 0) return false;
     shard_tx_begin(s, 0, 0);
     for (uint32_t i = 0; i < count; i++) {
         if (groups[i].shards >> s->index & 1) apply_group(fw, flow, &groups[i]);
@@ -327,7 +374,8 @@ static bool may_apply(struct flow_worker *fw)
         flow__replica_fail("this node's WAL cannot be written");
         return false;
     }
-    bool may = sched_is_empty(&s->sched) && (s->journal == NULL || !journal_behind(s->journal));
+    bool may = sched_is_empty(&s->sched) && !db_is_behind(s->ks) &&
+               (s->journal == NULL || !journal_behind(s->journal));
     if (!may) flow__retry(fw);
     return may;
 }

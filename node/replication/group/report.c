@@ -161,6 +161,7 @@ void flow__report_open(void)
     static const struct role_source source = {.primary = describe_primary,
                                               .each_replica = each_replica,
                                               .offset = flow__offset,
+                                              .kept_bytes = flow__backlog_bytes,
                                               .mark = mark_ends,
                                               .count = count_replicas};
     role_add_source(&source);

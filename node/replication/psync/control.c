@@ -26,11 +26,11 @@ static void on_timer(struct timer *t)
     replication_wake(1, WAKE_CONTROL);
 }
 
-static void step_later(struct worker *w)
+static void step_after(struct worker *w, uint32_t ms)
 {
     assert(worker_is_self(w) && w->index == 0);
     static struct timer timer = {.fire = on_timer};
-    if (!timer_armed(&timer)) reactor_arm(&w->shard.reactor, &timer, AGAIN_MS);
+    if (!timer_armed(&timer)) reactor_arm(&w->shard.reactor, &timer, ms);
 }
 
 static bool is_backlog_unused(void)
@@ -89,7 +89,8 @@ static void work_on_all(struct worker *w)
     cross_leave_all(w);
     if (result == JOB_DONE) follow_notify();
     if (result == JOB_MORE) replication_wake(1, WAKE_CONTROL);
-    if (result == JOB_LATER || failover_runs()) step_later(w);
+    if (result == JOB_SOON) step_after(w, 1);
+    if (result == JOB_LATER || failover_runs()) step_after(w, AGAIN_MS);
 }
 
 static void when_alone(struct worker *w, bool alone)
@@ -99,14 +100,14 @@ static void when_alone(struct worker *w, bool alone)
     if (alone && !atomic_load(&node.stopping) && cross_take_all(w))
         work_on_all(w);
     else
-        step_later(w);
+        step_after(w, AGAIN_MS);
 }
 
 void control_step(struct worker *w)
 {
     assert(worker_is_self(w) && w->index == 0);
     if (node_loading() || atomic_load(&node.stopping)) return;
-    if (!snapshot_begin(w)) step_later(w);
+    if (!snapshot_begin(w)) step_after(w, AGAIN_MS);
     bool wanted =
         follow_has_job() || failover_runs() || staging_needs_sweep() || is_backlog_unused();
     if (!wanted || waits_for_transactions || !cross_take_all(w)) return;
@@ -129,12 +130,21 @@ void control_cron(void)
     if (staging_needs_sweep() || is_backlog_unused()) replication_wake(1, WAKE_CONTROL);
 }
 
+static uint64_t kept_bytes(void)
+{
+    backlog_lock();
+    uint64_t bytes = backlog.ring.end - backlog.ring.begin;
+    backlog_unlock();
+    return bytes;
+}
+
 bool control_open(void)
 {
     assert(worker_is_self(node.workers[0]) && node_loading());
     static const struct role_source source = {.primary = follow_primary,
                                               .each_replica = replicas_each,
                                               .offset = replicas_offset,
+                                              .kept_bytes = kept_bytes,
                                               .mark = feed_mark,
                                               .count = replicas_count};
     backlog_lock();

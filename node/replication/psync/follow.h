@@ -18,8 +18,8 @@ bool follow_reconnect(void);
 bool follow_has_threads(void);
 
 /* Worker 0 runs the link thread's job in slices, with all shards paused. JOB_MORE asks for
- * another slice at once, JOB_LATER after a short delay. */
-enum job_result { JOB_DONE, JOB_MORE, JOB_LATER };
+ * another slice at once, JOB_SOON after a millisecond, and JOB_LATER after a short delay. */
+enum job_result { JOB_DONE, JOB_MORE, JOB_SOON, JOB_LATER };
 bool follow_has_job(void);
 enum job_result follow_run_job(struct worker *w);
 void follow_notify(void); /* Wakes the link thread, after a job has finished or at shutdown. */

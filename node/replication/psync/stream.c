@@ -7,8 +7,13 @@
 #include "node/replication/psync/apply.h"
 #include "node/replication/psync/translate.h"
 #include "node/replication/psync/upstream.h"
+#include "shard/db/cold.h"
+#include "shard/exec/engines.h"
+#include "shard/exec/replay.h"
+#include "shard/journal/record.h"
 
 #define SLICE_NS 250000u
+#define READ_AHEAD_STEPS 512u /* The offloaded values of so many commands are read together. */
 #define ACK_EVERY_MS 1000
 /* ACK interval during the first second. Redis starts streaming only on an ACK that arrives after
  * it has finished the snapshot. */
@@ -64,14 +69,61 @@ static void prefetch(const struct step *steps, size_t count)
         if (late[i]) db_prefetch_overflow(ks[i], &steps[i].rq.key);
 }
 
+static struct bytes record_of(const struct step *s)
+{
+    const size_t prefix = sizeof RECORD_PREFIX - 1;
+    return bytes_view(s->rq.argv[1].data + prefix, s->rq.argv[1].len - prefix);
+}
+
+static struct shard *shard_of(uint16_t slot)
+{
+    return &node.workers[slot_shard(slot, node.shards)]->shard;
+}
+
+/* Starts reading the offloaded values that a step needs. Returns true if there are none. */
+static bool fetch_values(struct worker *w, const struct step *s)
+{
+    const struct request *rq = &s->rq;
+    struct journal_record_raw u;
+    if (s->kind == STEP_RECORD)
+        return journal_record_decode(record_of(s).data, record_of(s).len, &u) != RC_OK ||
+               u.slot >= SLOT_COUNT || shard_prefetch_for(shard_of(u.slot), &u);
+    if (s->kind != STEP_REQUEST || rq->spec == NULL) return true;
+    struct arena_mark mark = arena_mark(&w->shard.scratch);
+    uint32_t *at = arena_alloc(&w->shard.scratch, rq->argc * sizeof *at);
+    bool reads = spec_reads_values(rq->spec, rq->argv, rq->argc), resident = true;
+    for (uint32_t i = spec_key_positions(rq->spec, rq->argv, rq->argc, at); i-- > 0;) {
+        struct db_key key = db_key(rq->key.db, rq->argv[at[i]]);
+        const struct shard *owner = shard_of(key.slot);
+        if (reads || engines_need_value(owner, &key))
+            resident &= db_prefetch_value(owner->ks, &key);
+    }
+    arena_rewind(&w->shard.scratch, mark);
+    return resident;
+}
+
+/* Returns the first step that has to wait for the disk, either for its values or because
+ * offloading lags. It is never inside a transaction. */
+static size_t end_of_ready(struct worker *w, const struct stream_reader *r, size_t count)
+{
+    const struct step *steps = (const void *)r->steps.data;
+    size_t end = r->done;
+    bool resident = true, in_multi = false;
+    if (likely(db_tier(w->shard.ks) == NULL)) return count;
+    if (db_is_behind(w->shard.ks)) return end;
+    for (size_t i = r->done; i < count && (in_multi || i < r->done + READ_AHEAD_STEPS); i++) {
+        in_multi = steps[i].kind == STEP_MULTI || (in_multi && steps[i].kind != STEP_EXEC);
+        resident &= fetch_values(w, &steps[i]);
+        if (resident && !in_multi) end = i + 1;
+    }
+    return end;
+}
+
 static enum rc run_step(struct worker *w, const struct step *s)
 {
     assert(s->kind != (w->cross.in_tx ? STEP_MULTI : STEP_EXEC));
-    const size_t prefix = sizeof RECORD_PREFIX - 1;
     if (s->kind == STEP_REQUEST) return apply_request(w, &s->rq, s->now_ms);
-    if (s->kind == STEP_RECORD)
-        return apply_encoded_record(
-            w, bytes_view(s->rq.argv[1].data + prefix, s->rq.argv[1].len - prefix));
+    if (s->kind == STEP_RECORD) return apply_encoded_record(w, record_of(s));
     if (s->kind == STEP_MULTI) cross_tx_begin(&w->cross, node_txid(w));
     if (s->kind == STEP_EXEC) cross_tx_end(&w->cross);
     return RC_OK;
@@ -85,13 +137,15 @@ static enum job_result run_steps(struct worker *w, struct upstream *u, void *arg
     uint64_t begin_ticks = w->shard.ticks = clock_ticks();
     bool lost = false;
     if (pause_on() || !apply_has_room()) return JOB_LATER;
+    size_t ready = end_of_ready(w, r, count);
+    if (ready == r->done) return JOB_SOON;
     do {
         assert(r->done < count);
         if (r->done % EXEC_KEYS_AHEAD == 0) prefetch(steps + r->done, count - r->done);
         enum rc rc = run_step(w, &steps[r->done++]);
         lost |= rc != RC_OK && rc != RC_INVALID;
     } while (w->cross.in_tx ||
-             (r->done < count && clock_ticks_to_ns(w->shard.ticks - begin_ticks) < SLICE_NS));
+             (r->done < ready && clock_ticks_to_ns(w->shard.ticks - begin_ticks) < SLICE_NS));
     const struct step *last = &steps[r->done - 1];
     backlog_lock();
     assert(backlog.relays && u->offset == backlog.ring.end);

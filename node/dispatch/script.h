@@ -1,0 +1,14 @@
+/* node/dispatch/script.h: lets disk offload restart a script that meets a value on disk, so that
+ * the shard does not block. The callback runs inside the script, which holds the keys' shards. */
+#ifndef MOON_NODE_DISPATCH_SCRIPT_H
+#define MOON_NODE_DISPATCH_SCRIPT_H
+
+#include "node/worker.h"
+
+/* Returns true if rq needs a value that is on disk. It has then stalled c with CONN_WAIT_DISK,
+ * unless c is NULL. */
+typedef bool script_claim(struct conn *c, struct shard *s, const struct request *rq);
+/* Call it at startup, or while the workers are paused. */
+void script_claim_values(script_claim *claim);
+
+#endif
