@@ -7,7 +7,7 @@ import pytest
 
 from moonlib.copies import ctl
 from moonlib.server import start_moon
-from moonlib.together import until
+from moonlib.together import until, until_at_rest
 
 INDEXES = {
     "documents": "ON JSON PREFIX 1 a: STOPWORDS 1 foo SCHEMA $.a AS a TEXT WEIGHT 2 PHONETIC dm:en WITHSUFFIXTRIE SORTABLE $.l[*] AS l TEXT "
@@ -97,19 +97,21 @@ def graph_of(dump):
     return links
 
 
-@pytest.mark.parametrize("spread", [0, 0.3])
-def test_every_link_of_a_vector_set_is_mutual_and_every_element_reachable(tmp_path, spread):
+@pytest.mark.parametrize("spread, count", [(0, 600), (0.3, 2100)])
+def test_every_link_of_a_vector_set_is_mutual_and_every_element_reachable(tmp_path, spread, count):
+    """The larger set has a graph in Moon, whose saved links the export passes over."""
     rng = random.Random(1)
     centres = [[rng.gauss(0, 1) for _ in range(8)] for _ in range(5)]
     with start_moon() as node:
-        node.client().pipeline([("VADD", "v", "VALUES", 8, *(x + rng.gauss(0, spread) for x in rng.choice(centres)), f"e{i}", "M", 4) for i in range(600)])
+        node.client().pipeline([("VADD", "v", "VALUES", 8, *(x + rng.gauss(0, spread) for x in rng.choice(centres)), f"e{i}", "M", 4) for i in range(count)])
+        until_at_rest(node.pid)
         links = graph_of(export(node, tmp_path, "--for", "redis8")[0])
     assert all(node in links[other, level] and other != node for (node, level), others in links.items() for other in others)
     reached, edge = set(), {1}
     while edge:
         reached |= edge
         edge = set().union(*(links[node, 0] for node in edge)) - reached
-    assert len(reached) == 600
+    assert len(reached) == count
 
 
 def test_vector_sets_keep_their_elements(tmp_path):

@@ -212,7 +212,9 @@ void store_give(struct store *s, uint32_t id)
     assert(n->state != NODE_FREE && store_seat(s, id) == s->seat);
     assert(n->upper == NULL && !node_has_floats(n));
     n->state = NODE_FREE;
-    n->links = n->known = n->marks = 0;
+    n->links = 0;
+    n->known = 0;
+    n->marks = 0;
     *store_links(s, n) = s->free;
     s->free = id;
     s->taken--;
