@@ -24,10 +24,12 @@ func (r *round) runChanges(rng *rand.Rand) {
 			if r.faultsOver.Load() {
 				return
 			}
+			r.operator.Lock()
 			r.note("change: %s", name)
 			r.changing.Store(true)
 			err := changes[name](r, rng)
 			r.changing.Store(false)
+			r.operator.Unlock()
 			if r.trouble(err) {
 				return
 			}
@@ -88,7 +90,7 @@ func checkpoint(r *round, rng *rand.Rand) error {
 	return until("a checkpoint", func() error { return pick(rng, r.members()).do("BGREWRITEAOF") })
 }
 
-// With five nodes all vote, so this changes the voters too.
+// Five nodes vote, so this mostly changes the voters too.
 func replaceNode(r *round, rng *rand.Rand) error {
 	g := pick(rng, lastingGroups)
 	old := pick(rng, r.group(g))
@@ -99,10 +101,10 @@ func replaceNode(r *round, rng *rand.Rand) error {
 }
 
 func growAndShrink(r *round, rng *rand.Rand) error {
-	if err := r.addGroup(extra, 2); err != nil {
+	if err := r.addGroup(extraGroup); err != nil {
 		return err
 	}
-	if err := r.migrateTo(extra, rng); err != nil {
+	if err := r.migrateTo(extraGroup, rng); err != nil {
 		return err
 	}
 	time.Sleep(upTo(rng, 5*time.Second))
@@ -113,7 +115,10 @@ func growAndShrink(r *round, rng *rand.Rand) error {
 	if err := r.migrateTo(heirs[1], rng); err != nil {
 		return err
 	}
-	for _, n := range r.group(extra) {
+	if err := r.setMode(extraGroup, 1); err != nil {
+		return err
+	}
+	for _, n := range r.group(extraGroup) {
 		if err := r.removeNode(n, rng); err != nil {
 			return err
 		}
@@ -126,7 +131,7 @@ func (r *round) emptyExtra(heir int32) error {
 	if err := r.moveSlots(r.slots, heir); err != nil {
 		return err
 	}
-	for _, n := range r.group(extra) {
+	for _, n := range r.group(extraGroup) {
 		if err := noneNames(r.members(), n.ip(), "CLUSTER", "SLOTS"); err != nil {
 			return err
 		}
@@ -135,11 +140,7 @@ func (r *round) emptyExtra(heir int32) error {
 }
 
 func (r *round) removeNode(n *node, rng *rand.Rand) error {
-	var id string
-	err := until("asking for an id", func() (err error) {
-		id, err = n.text("CLUSTER", "MYID")
-		return err
-	})
+	id, err := n.id()
 	if err != nil {
 		return err
 	}
@@ -150,13 +151,17 @@ func (r *round) removeNode(n *node, rng *rand.Rand) error {
 		if len(mates) > 0 && n.isPrimary() {
 			r.note("failover: %v", pick(rng, mates).do("CLUSTER", "FAILOVER"))
 		}
-		r.note("forget: %v", pick(rng, others).do("CLUSTER", "FORGET", id))
-		return noneNames(others, id, "CLUSTER", "NODES")
+		return r.forget(id, others, rng)
 	})
 	if err == nil {
 		n.retire()
 	}
 	return err
+}
+
+func (r *round) forget(id string, members []*node, rng *rand.Rand) error {
+	r.note("forget: %v", pick(rng, members).do("CLUSTER", "FORGET", id))
+	return noneNames(members, id, "CLUSTER", "NODES")
 }
 
 func noneNames(nodes []*node, name string, command ...any) error {

@@ -12,6 +12,9 @@ func paidFive(id int, seen ...int) op {
 	return op{Kind: write, Value: id, Args: []int{0, 1, 5}, Outcome: ok, Seen: seen}
 }
 
+func asyncWithFault(ops []op) error    { return checkAsync(ops, []span{{0, 100}}) }
+func asyncWithoutFault(ops []op) error { return checkAsync(ops, nil) }
+
 func TestCheckers(t *testing.T) {
 	maySwap := op{Kind: cas, Value: 2, Args: []int{1}, Outcome: unknown}
 	for _, c := range []struct {
@@ -36,6 +39,16 @@ func TestCheckers(t *testing.T) {
 		{"two transfers", checkBank, true, []op{paidFive(1, 0, 0, 0, 0), paidFive(2, -5, 5, 0, 0), ended(-10, 10, 0, 0, 1, 2)}},
 		{"a lost update", checkBank, false, []op{paidFive(1, 0, 0, 0, 0), paidFive(2, 0, 0, 0, 0), ended(-5, 5, 0, 0, 1, 2)}},
 		{"half a transfer", checkBank, false, []op{paidFive(1, 0, 0, 0, 0), saw(-5, 0, 0, 0), ended(-5, 5, 0, 0, 1)}},
+		{"serial transactions", checkSkew, true, []op{wrote(1, 0, 0, 0, 0), wrote(2, 1, 0, 0, 0), ended(0, 0, 1, 1, 1, 2)}},
+		{"write skew", checkSkew, false, []op{mayHave(1), mayHave(2), ended(0, 0, 1, 1, 0, 2)}},
+		{"a read that skips a transaction", checkSkew, false, []op{mayHave(1), mayHave(2), saw(0, 1, 0, 0), ended(0, 0, 1, 1, 1, 2)}},
+		{"a replica shows what is dropped", checkReplicaReads, true, []op{mayHave(1), saw(1), ended()}},
+		{"a replica is behind its token", checkReplicaReads, false, []op{wrote(1), saw(), ended(1)}},
+		{"a replica shows half a script", checkReplicaReads, false, []op{mayHave(1), saw(-1), ended(1)}},
+		{"a failover drops the newest", asyncWithFault, true, []op{wrote(1, 1), wrote(2, 1, 2), wrote(3, 1, 3), ended(1, 3)}},
+		{"a loss without a fault", asyncWithoutFault, false, []op{wrote(1, 1), wrote(2, 1, 2), ended(1)}},
+		{"a loss from the middle", asyncWithFault, false, []op{wrote(1, 1), wrote(2, 1, 2), ended(2)}},
+		{"a replaced primary answers", asyncWithFault, false, []op{wrote(1, 1), wrote(2, 2), saw(1), ended(2)}},
 		{"a redelivery", checkQueue, true, []op{wrote(1), mayHave(2), saw(1), saw(1), acked(1), saw()}},
 		{"no redelivery", checkQueue, false, []op{mayHave(1), saw(1), saw()}},
 		{"a lost message", checkQueue, false, []op{wrote(1), saw()}},

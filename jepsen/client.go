@@ -31,19 +31,31 @@ type noEffect struct{ error }
 
 func (e noEffect) Unwrap() error { return e.error }
 
+var ping = []any{"PING"}
+
 type client struct {
 	round         *round
 	workload, key string
+	names         []string // the keys that the client sends, whereas key names its history
 	id            int
 	rng           *rand.Rand
 	addr          string
 	pool          *redis.Client
 	conn          *redis.Conn // unlike the pool, it never reconnects in the middle of a transaction
+	greeting      []any       // the first command of each connection
 	lastWritten   int
 }
 
 func newClient(r *round, workload, key string, id int, seed int64) *client {
-	return &client{round: r, workload: workload, key: key, id: id, rng: rand.New(rand.NewSource(seed))}
+	w := workloads[workload]
+	c := &client{round: r, workload: workload, key: key, names: []string{key}, id: id, greeting: ping, rng: rand.New(rand.NewSource(seed))}
+	if w.names != nil {
+		c.names = w.names(key)
+	}
+	if w.greeting != nil {
+		c.greeting = w.greeting
+	}
+	return c
 }
 
 // The library must not retry: a write would run twice.
@@ -78,7 +90,7 @@ func (c *client) connect() error {
 	}
 	c.pool = dial(c.addr, timeout)
 	c.conn = c.pool.Conn()
-	return c.prelude("PING")
+	return c.prelude(c.greeting...)
 }
 
 func (c *client) disconnect() {
@@ -134,7 +146,8 @@ func (c *client) record(o op, run func() ([]int, error)) error {
 		if err == errDeclined || errors.As(err, &noEffect{}) || contains(refusals, code) {
 			o.Outcome = refused
 		}
-		if code != "" && code != "IOERR" && !contains(refusals, code) {
+		stranger := o.Outcome == refused && !c.round.nodeAt(c.addr).joinedBefore(o.Call) // it has no definitions yet
+		if code != "" && code != "IOERR" && !contains(refusals, code) && !stranger {
 			c.round.trouble(fmt.Errorf("%s: unexpected reply to %s: %w", c.key, o, err))
 		}
 	}

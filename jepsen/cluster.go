@@ -9,14 +9,29 @@ import (
 // The groups that a node can be in.
 const (
 	spare int32 = iota
-	trio        // three nodes, of which two must be in sync
-	pair        // two nodes; the primary may go on alone
-	extra       // two nodes that come and go
+	firstGroup
+	secondGroup
+	extraGroup // it comes and goes
 )
 
 const adminTimeout = 6 * time.Second
 
-var lastingGroups = []int32{trio, pair}
+var lastingGroups = []int32{firstGroup, secondGroup}
+
+// Slots move only between groups with the same MIN-IN-SYNC, so a round has one for all. With 1, a primary may go on alone.
+func (r *round) minInSync() int {
+	if r.mode == "async" || r.seed%3 == 0 {
+		return 1
+	}
+	return 2
+}
+
+func (r *round) groupSize(g int32) int {
+	if g == firstGroup {
+		return 3
+	}
+	return r.minInSync() + 1
+}
 
 func (r *round) members() []*node {
 	return filter(r.nodes, func(n *node) bool { return n.group.Load() != spare })
@@ -24,6 +39,10 @@ func (r *round) members() []*node {
 
 func (r *round) group(g int32) []*node {
 	return filter(r.nodes, func(n *node) bool { return n.group.Load() == g })
+}
+
+func (r *round) nodeAt(addr string) *node {
+	return filter(r.nodes, func(n *node) bool { return n.addr() == addr })[0]
 }
 
 // onPrimary calls do with a node that takes itself for the group's primary.
@@ -43,10 +62,10 @@ func (n *node) isPrimary() bool {
 
 func (r *round) formCluster() error {
 	for _, g := range []struct {
-		id                int32
-		size, first, last int
-	}{{trio, 3, 0, 8191}, {pair, 2, 8192, 16383}} {
-		if err := r.addGroup(g.id, g.size); err != nil {
+		id          int32
+		first, last int
+	}{{firstGroup, 0, 8191}, {secondGroup, 8192, 16383}} {
+		if err := r.addGroup(g.id); err != nil {
 			return err
 		}
 		err := until("assigning slots", func() error {
@@ -62,27 +81,30 @@ func (r *round) formCluster() error {
 	return until("forming the cluster", r.healthy)
 }
 
-func (r *round) addGroup(g int32, size int) error {
-	for i := 0; i < size; i++ {
+func (r *round) addGroup(g int32) error {
+	for i := 0; i < r.groupSize(g); i++ {
 		if err := r.addNode(g); err != nil {
 			return err
 		}
 	}
-	mode := []any{"CLUSTER", "GROUP", "MODE", "sync", "MIN-IN-SYNC", size - 1}
-	if (r.seed+int64(g))%3 == 0 {
-		mode[3] = "sync-fsync"
-	}
+	return r.setMode(g, r.minInSync())
+}
+
+func (r *round) setMode(g int32, minInSync int) error {
+	mode := []any{"CLUSTER", "GROUP", "MODE", r.mode, "MIN-IN-SYNC", minInSync}
 	r.note("%v: %v", r.group(g), mode)
 	return until("setting the mode", func() error {
 		return r.onPrimary(g, func(n *node) error { return n.do(mode...) })
 	})
 }
 
-// addNode starts a spare node: as a replica, if the group has members.
-func (r *round) addNode(g int32) error {
-	n, members, mates := r.group(spare)[0], r.members(), r.group(g)
+func (r *round) addNode(g int32) error { return r.join(r.group(spare)[0], g) }
+
+// join starts an empty node: as a replica, if the group has other members.
+func (r *round) join(n *node, g int32) error {
+	members, mates := without(r.members(), n), without(r.group(g), n)
 	r.note("%s joins %v", n, mates)
-	defer n.joined.Store(true)
+	defer func() { n.joinedAt.Store(r.now()) }()
 	n.mendDisk()
 	n.group.Store(g)
 	n.start()

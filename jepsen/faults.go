@@ -1,109 +1,97 @@
 package main
 
 import (
-	"fmt"
-	"math/rand"
 	"os"
 	"strings"
 	"syscall"
 	"time"
 )
 
-// A scene is what a fault works on. Its victim is mostly a primary.
-type scene struct {
-	*round
-	rng    *rand.Rand
-	victim *node
+// A fault strikes, holds for a while, and is undone.
+type fault struct {
+	strike func(scene)
+	traits trait
 }
 
-// A fault strikes, holds for a while, and is undone.
-var faults = map[string]func(scene){
-	"kill":       func(s scene) { s.killFor(s.alone()) },
-	"kill-group": func(s scene) { s.killFor(s.group(s.victim.group.Load())) },
-	"kill-all":   func(s scene) { s.killFor(s.members()) },
-	"restart":    func(s scene) { s.victim.kill(); s.victim.start() },
-	"pause":      pause,
-	"isolate":    func(s scene) { s.holdThen(partition(s.alone(), s.others())) },
-	"one-way":    oneWay,
-	"halves":     func(s scene) { s.split(0) },
-	"bridge":     func(s scene) { s.split(1) },
-	"clock-jump": clockJump,
-	"disk-full":  diskFull,
-	"disk-hang":  func(s scene) { s.orderDisk("hang", s.victim.data()); s.holdThen(s.victim.mendDisk) },
-	"disk-error": diskError,
+type trait int
+
+const (
+	survivable trait = 1 << iota // it hits one node, so a healthy cluster must keep serving
+	kills                        // it restarts nodes
+	onDisk                       // it needs the faulty disk, which every member of the first group has
+	forgets                      // nodes lose data
+)
+
+var faults = map[string]fault{
+	"kill":           {func(s scene) { s.killFor(s.alone(), nil) }, survivable | kills},
+	"kill-group":     {func(s scene) { s.killFor(s.group(s.victim.group.Load()), nil) }, kills},
+	"kill-all":       {func(s scene) { s.killFor(s.members(), nil) }, kills},
+	"restart":        {func(s scene) { s.victim.kill(); s.victim.start() }, kills},
+	"pause":          {pause, survivable},
+	"isolate":        {func(s scene) { s.holdThen(partition(s.alone(), s.others())) }, survivable},
+	"one-way":        {oneWay, 0},
+	"halves":         {func(s scene) { s.split(0) }, 0},
+	"bridge":         {func(s scene) { s.split(1) }, 0},
+	"clock-jump":     {clockJump, 0},
+	"disk-full":      {diskFull, survivable | onDisk},
+	"disk-hang":      {func(s scene) { s.hangDisk("hang") }, survivable | onDisk},
+	"disk-stall":     {func(s scene) { s.hangDisk("stall") }, survivable | onDisk},
+	"disk-error":     {diskError, survivable | onDisk | kills},
+	"disk-lost":      {diskLost, survivable | onDisk | kills | forgets},
+	"power-loss":     {func(s scene) { s.killFor(s.alone(), s.alone()) }, survivable | onDisk | kills | forgets},
+	"power-loss-all": {powerLossOfAll, kills | forgets},
 }
+
+func (f fault) is(t trait) bool { return f.traits&t != 0 }
 
 const longestJump = time.Hour
-
-// runFaults strikes at least once, and demands progress after each fault.
-func (r *round) runFaults(rng *rand.Rand) {
-	defer r.faultsOver.Store(true)
-	for began := time.Now(); ; {
-		for _, name := range shuffled(rng, r.faults) {
-			r.strike(name, rng)
-			if rng.Intn(3) > 0 { // else the next fault meets replicas that are still catching up
-				r.trouble(until("recovery from "+name, r.healthy))
-			}
-			if r.troubled() || r.trouble(r.awaitProgress()) || time.Since(began) > r.length && len(r.faultsDone) > 0 {
-				return
-			}
-		}
-	}
-}
-
-func (r *round) strike(name string, rng *rand.Rand) {
-	candidates, onDisk := r.members(), strings.HasPrefix(name, "disk")
-	if onDisk {
-		// A primary that is alone with a bad disk serves reads of what it could not store: docs/operating/node.md.
-		candidates = filter(r.group(trio), func(n *node) bool { return n.do("PING") == nil })
-	}
-	if primaries := filter(candidates, (*node).isPrimary); rng.Intn(4) > 0 && len(primaries) > 0 {
-		candidates = primaries
-	}
-	if len(candidates) == 0 {
-		return
-	}
-	s := scene{r, rand.New(rand.NewSource(rng.Int63())), pick(rng, candidates)}
-	r.struckAt.Store(r.now())
-	select {
-	case <-r.invitation:
-	case <-time.After(time.Second):
-		r.burst()
-	}
-	time.Sleep(upTo(rng, burstLength))
-	if onDisk && !(s.victim.joined.Load() && s.victim.group.Load() == trio) {
-		return // it is new, and may rightly refuse to begin on a bad disk
-	}
-	fmt.Printf("  %3.0f s, %5d operations: %s\n", time.Since(r.began).Seconds(), r.history.size(), name)
-	r.note("fault: %s, victim %s", name, s.victim)
-	r.faultsDone[name]++
-	if r.changing.Load() {
-		r.faultsInChanges++
-	}
-	r.struckAt.Store(r.now())
-	faults[name](s)
-	r.note("fault over")
-}
 
 func (s scene) alone() []*node  { return []*node{s.victim} }
 func (s scene) others() []*node { return without(s.nodes, s.victim) }
 
-// Some faults end before a lease does, most well after a failover.
 func (s scene) holdThen(undo func()) {
-	time.Sleep(500*time.Millisecond + upTo(s.rng, 4*time.Second))
+	s.hold()
 	undo()
 }
 
-func (s scene) killFor(nodes []*node) {
+// killFor kills nodes, of which some also lose power.
+func (s scene) killFor(nodes, powerless []*node) {
 	for _, n := range nodes {
 		n.signal(syscall.SIGSTOP) // so that all die at one moment
 	}
 	for _, n := range nodes {
 		n.kill()
 	}
+	for _, n := range powerless {
+		n.losePower(s.rng)
+	}
 	s.holdThen(func() {
 		for _, n := range shuffled(s.rng, nodes) {
 			n.start()
+		}
+	})
+}
+
+// Mode sync does not promise to survive this, so there the nodes only get killed.
+func powerLossOfAll(s scene) {
+	if s.mode == "sync" {
+		s.killFor(s.members(), nil)
+	} else {
+		s.killFor(s.members(), s.members())
+	}
+}
+
+// The node comes back empty at its address, and an operator puts it in the place of its former self.
+func diskLost(s scene) {
+	id, err := s.victim.id()
+	if s.trouble(err) {
+		return
+	}
+	s.victim.kill()
+	s.victim.wipe()
+	s.holdThen(func() {
+		if !s.trouble(s.join(s.victim, firstGroup)) {
+			s.trouble(until("forgetting a lost node", func() error { return s.forget(id, s.members(), s.rng) }))
 		}
 	})
 }
@@ -141,6 +129,11 @@ func (s scene) orderDisk(what, files string) {
 	must(os.WriteFile(s.victim.diskOrder(), []byte(what+" "+files), 0o600))
 }
 
+func (s scene) hangDisk(how string) {
+	s.orderDisk(how, s.victim.data())
+	s.holdThen(s.victim.mendDisk)
+}
+
 // A log that has failed takes no writes until its node restarts.
 func diskError(s scene) {
 	s.orderDisk("fail", "log-")
@@ -155,9 +148,9 @@ func diskFull(s scene) {
 		must(syscall.Statfs(s.victim.disk(), &disk))
 		return s.victim.resizeDisk((disk.Blocks - disk.Bfree) * uint64(disk.Bsize))
 	}))
-	// Use up the room that the log has reserved. The key's slot, 3300, never leaves the trio.
+	// Use up the room that the log has reserved. The key's slot, 3300, never leaves the first group.
 	filler := strings.Repeat("x", 1<<20)
-	_ = s.onPrimary(trio, func(n *node) (err error) {
+	_ = s.onPrimary(firstGroup, func(n *node) (err error) {
 		for i := 0; i < 16 && err == nil; i++ {
 			err = n.do("SET", "{b}filler", filler, "PX", 1000)
 		}

@@ -41,9 +41,12 @@ type op struct {
 func (o op) reads() bool { return o.Kind == read || o.Kind == final }
 
 func (o op) String() string {
+	const longestShown = 21
 	what := fmt.Sprint(o.Kind, " of ", o.Value)
 	if o.Kind == final {
 		what = "final read"
+	} else if o.Kind == read && len(o.Seen) > longestShown {
+		what = fmt.Sprint("read that ends in ", o.Seen[len(o.Seen)-longestShown:])
 	} else if o.Kind == read {
 		what = fmt.Sprint("read of ", o.Seen)
 	}
@@ -84,7 +87,7 @@ func (h *history) served(key string, since int64) bool {
 	defer h.mu.Unlock()
 	done := map[kind]bool{}
 	for i := len(h.ops) - 1; i >= 0 && h.ops[i].Return > since; i-- {
-		if o := &h.ops[i]; o.Key == key && o.Outcome == ok {
+		if o := &h.ops[i]; o.Key == key && o.Outcome == ok && o.Call > since {
 			done[o.Kind] = true
 		}
 	}

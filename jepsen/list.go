@@ -6,14 +6,14 @@ const tailLength = 5
 
 func appendToList(c *client) error {
 	value := c.newValue()
-	return c.recordCommand(op{Kind: write, Value: value}, "RPUSH", c.key, value)
+	return c.recordCommand(op{Kind: write, Value: value}, "RPUSH", c.names[0], value)
 }
 
 func readListTail(c *client) error {
-	return c.recordCommand(op{Kind: read}, "LRANGE", c.key, -tailLength, -1)
+	return c.recordCommand(op{Kind: read}, "LRANGE", c.names[0], -tailLength, -1)
 }
 
-func readList(c *client) error { return c.recordCommand(op{Kind: final}, "LRANGE", c.key, 0, -1) }
+func readList(c *client) error { return c.recordCommand(op{Kind: final}, "LRANGE", c.names[0], 0, -1) }
 
 func checkList(ops []op) error {
 	list := ops[len(ops)-1].Seen

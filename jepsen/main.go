@@ -23,10 +23,35 @@ type plan struct {
 	seed                       int64
 	length                     time.Duration
 	pace                       time.Duration // a client's mean pause between operations
+	lasting                    float64       // the share of survivable faults that outlast every timeout
 	workloads, faults, changes []string
+	modes                      []string
+	mode                       string // the durability mode of all groups in this round
 	moon, moonctl              string
 	plant                      string // a word of shard/base/planted.h
 	folder                     string // has the preloaded libraries, and gets the histories
+}
+
+// The share of the rounds that each durability mode gets.
+var modes = map[string]int{"async": 1, "sync": 2, "sync-fsync": 2}
+
+// forSeed chooses the mode of a round, and keeps the workloads that suit it.
+func (p plan) forSeed() plan {
+	var turns []string
+	suiting := func(mode string) []string {
+		return filter(p.workloads, func(name string) bool { return workloads[name].suits(mode) })
+	}
+	for _, mode := range p.modes {
+		for i := 0; i < modes[mode] && len(suiting(mode)) > 0; i++ {
+			turns = append(turns, mode)
+		}
+	}
+	if len(turns) == 0 {
+		fatal("no workload suits these modes: mode async has the workload async, and the sync modes have all others")
+	}
+	p.mode = turns[p.seed%int64(len(turns))]
+	p.workloads = suiting(p.mode)
+	return p
 }
 
 func main() {
@@ -50,6 +75,8 @@ func parseFlags() (p plan, total time.Duration, planted bool) {
 	flag.Int64Var(&p.seed, "seed", 1, "seed of the first round; each further round takes the next")
 	flag.DurationVar(&p.pace, "pace", 150*time.Millisecond, "a client's mean pause between operations")
 	flag.BoolVar(&planted, "planted", false, "show that each workload finds a mistake planted in MOON_PLANTED_BIN")
+	flag.Float64Var(&p.lasting, "lasting", 0.3, "the share of one-node faults that outlast every timeout")
+	listFlag(&p.modes, "modes", modes)
 	listFlag(&p.workloads, "workloads", workloads)
 	listFlag(&p.faults, "faults", faults)
 	listFlag(&p.changes, "changes", changes)
@@ -58,8 +85,8 @@ func parseFlags() (p plan, total time.Duration, planted bool) {
 	if flag.NArg() > 0 {
 		fatal("%q is not an option; see --help", flag.Arg(0))
 	}
-	if total <= 0 || p.pace <= 0 {
-		fatal("--minutes and --pace must be above 0")
+	if total <= 0 || p.pace <= 0 || p.seed < 0 {
+		fatal("--minutes and --pace must be above 0, and --seed must not be negative")
 	}
 	p.moonctl = program("MOONCTL_BIN", "make")
 	if planted {
@@ -103,8 +130,8 @@ func runRounds(p plan, total time.Duration) (passed, failed int) {
 		if p.length = roundLength; left < roundLength {
 			p.length = left
 		}
-		fmt.Printf("round %d, seed %d, %s left\n", passed+failed+1, p.seed, left.Round(time.Second))
-		r := runRound(p)
+		fmt.Printf("round %d, seed %d, %s, %s left\n", passed+failed+1, p.seed, p.forSeed().mode, left.Round(time.Second))
+		r := runRound(p.forSeed())
 		sum.add(r)
 		if r.failed() {
 			failed++
@@ -124,25 +151,36 @@ func runRounds(p plan, total time.Duration) (passed, failed int) {
 }
 
 func runPlanted(p plan, _ time.Duration) (found, missed int) {
-	for _, name := range p.workloads {
-		if findsMistake(p, name) {
+	search := func(name string, m mistake) {
+		if findsMistake(p, name, m) {
 			found++
 		} else {
 			missed++
 			fmt.Println("  FAIL: not found")
 		}
 	}
+	p.lasting = 0
+	for _, name := range p.workloads {
+		if m := workloads[name].mistake; contains(p.faults, m.fault) {
+			search(name, m)
+		}
+	}
+	p.lasting, p.modes = 1, []string{"sync-fsync"}
+	for _, m := range diskMistakes {
+		if contains(p.workloads, "append") && contains(p.faults, m.fault) {
+			search("append", m)
+		}
+	}
 	return found, missed
 }
 
-// Only the workload's own checker counts: a crash, a hang or replicas that differ do not.
-func findsMistake(p plan, name string) bool {
-	m := workloads[name].mistake
+// Only the workload's own checker and the demand for progress count: a crash or replicas that differ do not.
+func findsMistake(p plan, name string, m mistake) bool {
 	p.workloads, p.plant, p.faults, p.changes = []string{name}, m.plant, []string{m.fault}, []string{m.change}
 	p.length, p.pace = plantedLength, p.pace/5
 	for try := 0; try < plantedTries; try++ {
 		fmt.Printf("%s, with %s planted, seed %d\n", name, m.plant, p.seed)
-		r := runRound(p)
+		r := runRound(p.forSeed())
 		if len(r.anomalies) > 0 {
 			fmt.Printf("  found: %s\n", r.anomalies[0])
 			return true

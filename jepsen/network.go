@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	hostCount = 7
+	hostCount = 9
 	scratch   = "/run"              // a tmpfs of the sandbox: names of namespaces, and the nodes' disks
 	nobody    = "02:00:00:00:00:ff" // a hardware address that no host has
 )

@@ -20,9 +20,9 @@ const diskBytes = 1 << 30
 // A node is a host with its disk, its clock and, unless it is spare, a moon process.
 type node struct {
 	host
-	round  *round
-	group  atomic.Int32
-	joined atomic.Bool // false while it is spare or being added
+	round    *round
+	group    atomic.Int32
+	joinedAt atomic.Int64 // 0 while it is spare or being added
 
 	mu      sync.Mutex // faults and changes start and kill nodes side by side
 	process *os.Process
@@ -46,10 +46,15 @@ func (n *node) close() {
 	must(syscall.Unmount(n.disk(), syscall.MNT_DETACH))
 }
 
+func (n *node) joined() bool { return n.joinedAt.Load() != 0 }
+
+func (n *node) joinedBefore(moment int64) bool { return n.joined() && n.joinedAt.Load() < moment }
+
 func (n *node) disk() string      { return filepath.Join(scratch, n.String()) }
 func (n *node) data() string      { return n.disk() + "/data" }
 func (n *node) diskOrder() string { return n.disk() + ".fault" } // read by faulty_disk.c
 func (n *node) clockFile() string { return n.disk() + ".clock" } // read by faulty_clock.c
+func (n *node) undoFile() string  { return n.disk() + ".undo" }  // written by faulty_power.c
 func (n *node) logFile() string   { return filepath.Join(n.round.dir, n.String()+".log") }
 
 func (n *node) setClock(ahead time.Duration) {
@@ -62,17 +67,17 @@ func (n *node) setClock(ahead time.Duration) {
 func (n *node) commandLine() []string {
 	r := n.round
 	preload, io := r.folder+"/faulty_clock.so", "auto"
-	if n.group.Load() == trio { // io_uring would bypass the faulty disk
-		preload, io = preload+":"+r.folder+"/faulty_disk.so", "epoll"
+	if n.group.Load() == firstGroup || r.seed%2 == 0 { // io_uring would bypass the faulty disk
+		preload, io = preload+":"+r.folder+"/faulty_power.so:"+r.folder+"/faulty_disk.so", "epoll"
 	}
 	words := []string{"netns", "exec", n.String(), "env", "LD_PRELOAD=" + preload, "MOON_CLOCK=" + n.clockFile(),
-		"MOON_FAULT=" + n.diskOrder(), "ASAN_OPTIONS=detect_leaks=0:verify_asan_link_order=0"}
+		"MOON_FAULT=" + n.diskOrder(), "MOON_UNDO=" + n.undoFile(), "ASAN_OPTIONS=detect_leaks=0:verify_asan_link_order=0"}
 	if r.plant != "" {
 		words = append(words, "MOON_PLANT="+r.plant)
 	}
-	return append(words, r.moon, "--bind", n.ip(), "--dir", n.data(), "--io", io, "--shards", fmt.Sprint(1+(r.seed+int64(n.host))&1),
+	return append(words, r.moon, "--bind", n.ip(), "--dir", n.data(), "--io", io, "--shards", fmt.Sprint(1+(r.seed+int64(n.host))%3),
 		"--appendonly", "yes", "--save", "", "--admin-port", "0", "--protected-mode", "no", "--enable-debug-command", "yes",
-		"--cluster-enabled", "yes", "--tls-cluster", "no")
+		"--cluster-enabled", "yes", "--tls-cluster", "no", "--cluster-voter-timeout", "10000")
 }
 
 // start does nothing if the node runs or is spare.
@@ -119,9 +124,14 @@ func (n *node) kill() { n.signal(syscall.SIGKILL) }
 // retire makes the node spare, with an empty disk.
 func (n *node) retire() {
 	n.group.Store(spare)
-	n.joined.Store(false)
 	n.kill()
+	n.wipe()
+}
+
+func (n *node) wipe() {
+	n.joinedAt.Store(0)
 	must(os.RemoveAll(n.data()))
+	must(os.RemoveAll(n.undoFile()))
 }
 
 func (n *node) resizeDisk(bytes uint64) error {
@@ -145,6 +155,14 @@ func (n *node) text(args ...any) (string, error) {
 func (n *node) do(args ...any) error {
 	_, err := n.text(args...)
 	return err
+}
+
+func (n *node) id() (id string, err error) {
+	err = until("asking for an id", func() error {
+		id, err = n.text("CLUSTER", "MYID")
+		return err
+	})
+	return id, err
 }
 
 // expect fails unless the reply contains a text.

@@ -33,8 +33,8 @@ func (c *counts) add(more counts) {
 }
 
 type totals struct {
-	outcomes, answered, faults, changes counts
-	faultsInChanges                     int
+	outcomes, answered, faults, changes, tally, modes counts
+	replicaReads, writesUndone                        int
 }
 
 func (t *totals) add(r *round) {
@@ -46,12 +46,18 @@ func (t *totals) add(r *round) {
 	}
 	t.faults.add(r.faultsDone)
 	t.changes.add(r.changesDone)
-	t.faultsInChanges += r.faultsInChanges
+	t.tally.add(r.tally)
+	t.modes.add(counts{r.mode: 1})
+	t.replicaReads += int(r.replicaReads.Load())
+	t.writesUndone += r.writesUndone
 }
 
 func (t *totals) print(took time.Duration) {
 	fmt.Printf("\noperations: %s\nok:         %s\nchanges:    %s\n", t.outcomes, t.answered, t.changes)
-	fmt.Printf("faults:     %s; %d began during a change\n", t.faults, t.faultsInChanges)
+	fmt.Printf("faults:     %s\n", t.faults)
+	fmt.Printf("            %d lasted, %d began during a change and %d during another fault\n", t.tally["lasting"],
+		t.tally["during a change"], t.tally["during another fault"])
+	fmt.Printf("rounds:     %s; replicas answered %d reads; power losses undid %d disk writes\n", t.modes, t.replicaReads, t.writesUndone)
 	fmt.Printf("time:       %s; CPU %s in the harness, %s in nodes and tools\n", took.Round(time.Second),
 		cpuTime(syscall.RUSAGE_SELF), cpuTime(syscall.RUSAGE_CHILDREN))
 }

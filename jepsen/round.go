@@ -28,14 +28,21 @@ type round struct {
 	began    time.Time
 	timeline *log.Logger
 	nodes    []*node
-	slots    []string // those with keys
+	slots    []string // those with keys; slots that must stay together are joined by commas
 	history  history
 
 	invitation                        chan struct{}
 	burstUntil, struckAt              atomic.Int64
 	changing, faultsOver, clientsOver atomic.Bool
 	faultsDone, changesDone           counts
-	faultsInChanges                   int
+	operator                          sync.Mutex // held during a change, and by a fault that admits none
+	replicaReads                      atomic.Int64
+
+	// These belong to the nemesis.
+	holding      int // faults that hold now
+	spans        []span
+	tally        counts
+	writesUndone int
 
 	mu        sync.Mutex
 	troubles  []error // crashes, hangs, unexpected replies, checks without a result
@@ -49,7 +56,7 @@ func runRound(p plan) *round {
 	must(err)
 	defer timeline.Close()
 	r := &round{plan: p, dir: dir, began: time.Now(), timeline: log.New(timeline, "", log.Lmicroseconds|log.LUTC),
-		invitation: make(chan struct{}), faultsDone: counts{}, changesDone: counts{}}
+		invitation: make(chan struct{}), faultsDone: counts{}, changesDone: counts{}, tally: counts{}}
 	redis.SetLogger(r)
 	for h := host(1); h <= hostCount; h++ {
 		n := newNode(r, h)
@@ -121,15 +128,25 @@ func (r *round) prepare() error {
 		}
 	}
 	return r.eachKey("the setup", func(c *client) error {
-		slot, err := r.nodes[0].text("CLUSTER", "KEYSLOT", c.key)
-		if setup := workloads[c.workload].setup; err == nil && setup != nil {
-			err = c.route(func() error { return setup(c) })
+		var slots []string
+		for _, name := range c.names {
+			slot, err := r.nodes[0].text("CLUSTER", "KEYSLOT", name)
+			if err != nil {
+				return err
+			}
+			slots = append(slots, slot)
 		}
-		if err == nil {
-			r.note("%s is in slot %s", c.key, slot)
-			r.slots = append(r.slots, slot)
+		together := strings.Join(slots, ",")
+		r.note("%s is in slot %s", c.key, together)
+		r.slots = append(without(r.slots, together), together)
+		if len(slots) > 1 {
+			return r.moveSlots([]string{together}, firstGroup)
 		}
-		return err
+		if setup := workloads[c.workload].setup; setup != nil {
+			c.greeting = ping // the usual one may need what the setup creates
+			return c.route(func() error { return setup(c) })
+		}
+		return nil
 	})
 }
 
@@ -154,9 +171,9 @@ func (r *round) stress() {
 }
 
 // awaitProgress waits until every key has been both written and read again.
-func (r *round) awaitProgress() error {
+func (r *round) awaitProgress(limit time.Duration) error {
 	since := r.now()
-	return until("the clients", func() error {
+	return within(limit, "the clients", func() error {
 		for _, name := range r.workloads {
 			for _, key := range keysOf(name) {
 				if !r.history.served(key, since) {
@@ -178,7 +195,7 @@ func (r *round) judge() {
 	}
 	for _, name := range r.workloads {
 		for _, key := range keysOf(name) {
-			switch err := workloads[name].check(r.history.possible(key)); {
+			switch err := workloads[name].verdict(r.history.possible(key), r.spans); {
 			case err == errUndecided:
 				r.trouble(fmt.Errorf("%s: %w", key, err))
 			case err != nil:

@@ -11,7 +11,7 @@ for tool in go gcc ip; do
 done
 echo 'building the harness' >&2
 mkdir -p "$out"
-for library in faulty_clock faulty_disk; do
+for library in faulty_clock faulty_disk faulty_power; do
     gcc -shared -fPIC -O1 -o "$out/$library.new" "$root/tests/moonlib/$library.c"
     mv "$out/$library.new" "$out/$library.so" # another run may be loading it
 done

@@ -36,7 +36,10 @@ func readSet(c *client) error { return c.recordCommand(readOfAll(c), "SMEMBERS",
 
 // checkSet: a member appears only after its write began, and once acknowledged or seen it is in every later read, once.
 // That is linearizability of each member, and needs no search.
-func checkSet(ops []op) error {
+func checkSet(ops []op) error { return checkMembers(ops, func(op) bool { return true }) }
+
+// Only the operations that bind oblige later reads to have what they showed.
+func checkMembers(ops []op, binds func(op) bool) error {
 	writes, witness := map[int]op{}, map[int]op{}
 	for _, o := range ops {
 		shown := o.Seen
@@ -44,7 +47,7 @@ func checkSet(ops []op) error {
 			writes[o.Value], shown = o, []int{o.Value}
 		}
 		for _, value := range shown {
-			if first, found := witness[value]; o.Outcome == ok && (!found || o.Return < first.Return) {
+			if first, found := witness[value]; o.Outcome == ok && binds(o) && (!found || o.Return < first.Return) {
 				witness[value] = o
 			}
 		}

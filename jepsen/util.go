@@ -12,14 +12,16 @@ import (
 const patience = 3 * time.Minute
 
 // until repeats try until it succeeds or patience ends.
-func until(what string, try func() error) error {
+func until(what string, try func() error) error { return within(patience, what, try) }
+
+func within(limit time.Duration, what string, try func() error) error {
 	for began := time.Now(); ; time.Sleep(100*time.Millisecond + time.Since(began)/10) {
 		err := try()
 		if err == nil {
 			return nil
 		}
-		if time.Since(began) > patience {
-			return fmt.Errorf("no progress in %s with %s: %w", patience, what, err)
+		if time.Since(began) > limit {
+			return fmt.Errorf("no progress in %s with %s: %w", limit, what, err)
 		}
 	}
 }
@@ -65,6 +67,13 @@ func equal(a, b []int) bool {
 		same = a[i] == b[i]
 	}
 	return same
+}
+
+func smaller(a, b int64) int64 {
+	if a < b {
+		return a
+	}
+	return b
 }
 
 func pick[T any](rng *rand.Rand, all []T) T { return all[rng.Intn(len(all))] }

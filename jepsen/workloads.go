@@ -5,13 +5,28 @@ import "fmt"
 // A workload is what the clients of one key do, and how their history is checked.
 type workload struct {
 	keys                      int
-	setup, write, read, final func(*client) error // setup may be nil, and may run more than once
+	setup, write, read, final func(*client) error       // setup may be nil, and may run more than once
+	names                     func(key string) []string // the keys that clients send, if they are not the key itself
+	greeting                  []any                     // the first command of each connection, or nil
 	check                     func([]op) error
+	checkAsync                func([]op, []span) error // set instead of check if the workload is for async groups
 	mistake                   mistake
+}
+
+func (w workload) suits(mode string) bool { return (w.checkAsync != nil) == (mode == "async") }
+
+func (w workload) verdict(ops []op, faults []span) error {
+	if w.checkAsync != nil {
+		return w.checkAsync(ops, faults)
+	}
+	return w.check(ops)
 }
 
 // A mistake is one that a workload must find, with the fault and the change that bring it out.
 type mistake struct{ plant, fault, change string }
+
+// These mistakes show that a fault has teeth. The append workload must find them in a sync-fsync group.
+var diskMistakes = []mistake{{"hang-unnoticed", "disk-hang", "checkpoint"}, {"fsync-skipped", "power-loss-all", "checkpoint"}}
 
 var workloads = map[string]workload{
 	"register": {keys: 3, write: writeRegister, read: readRegister, final: readRegister, check: checkRegister,
@@ -28,6 +43,19 @@ var workloads = map[string]workload{
 		mistake: mistake{"watch-unchecked", "pause", "checkpoint"}},
 	"search": {keys: 2, setup: createIndex, write: addDocument, read: searchNewDocuments, final: searchAll, check: checkSet,
 		mistake: mistake{"index-skips", "kill", "migrate"}},
+	"skew": {keys: 1, names: skewKeys, write: appendToOneList, read: readLengths, final: readAllLists, check: checkSkew,
+		mistake: mistake{"watch-unchecked", "clock-jump", "checkpoint"}},
+	"graph": {keys: 1, setup: createGraph, write: addNeighbour, read: readNewNeighbours, final: readGraph, check: checkSet,
+		mistake: mistake{"snapshot-only", "clock-jump", "migrate"}},
+	"workspace": {keys: 1, names: workspaceKeys, setup: createWorkspace, greeting: []any{"WS", "AUTH", workspaceID, workspaceToken},
+		write: appendToList, read: readListTail, final: readList, check: checkList,
+		mistake: mistake{"ack-early", "isolate", "checkpoint"}},
+	"proxy": {keys: 1, greeting: []any{"CLIENT", "CAPA", "proxy"}, write: appendToList, read: readListTail, final: readList,
+		check: checkList, mistake: mistake{"ack-early", "isolate", "checkpoint"}},
+	"replica": {keys: 1, write: addToBothSets, read: readFromReplica, final: readBothSets, check: checkReplicaReads,
+		mistake: mistake{"token-ignored", "one-way", "checkpoint"}},
+	"async": {keys: 4, write: appendAndRead, read: readWholeList, final: readList, checkAsync: checkAsync,
+		mistake: mistake{"no-lease", "isolate", "checkpoint"}},
 }
 
 // Each is a hash tag, which a workload may extend to several keys of one slot.

@@ -25,6 +25,9 @@
     X(LOCK_UNSTAMPED, "lock-unstamped", "exclusive key locks stamp no key") \
     X(NO_LEASE, "no-lease", "a primary serves without a lease of its replicas") \
     X(ACK_EARLY, "ack-early", "replies of a sync group do not wait for its replicas") \
+    X(HANG_UNNOTICED, "hang-unnoticed", "a primary keeps its role when its disk or a shard hangs") \
+    X(FSYNC_SKIPPED, "fsync-skipped", "a replica reports writes as durable without syncing them") \
+    X(TOKEN_IGNORED, "token-ignored", "a replica answers READONLY AFTER before it has reached the token") \
     X(SNAPSHOT_ONLY, "snapshot-only", "a slot migration drops the changes that follow its snapshot") \
     X(INDEX_SKIPS, "index-skips", "a search index overlooks some new keys") \
     X(OWN_WAL_ONLY, "own-wal-only", "replies wait for the end of their own log, not for the cut") \

@@ -8,6 +8,7 @@
 #include "node/replication/group/primary.h"
 #include "node/replication/group/replica.h"
 #include "node/replication/role.h"
+#include "shard/base/planted.h"
 #include "shard/script/script.h"
 
 /* How long a read waits for its AFTER token before it is redirected to the primary. */
@@ -158,7 +159,8 @@ static bool replica_admits(struct conn *c, const struct request *rq, const struc
     }
     if (fc == NULL || !c->session.readonly) return true;
     if (fc->max_lag_ms != 0 && !is_fresh(fc->max_lag_ms, now_ms)) return redirect(c, rq, a->slot);
-    if (fc->after == NULL || flow__token_is_applied(fc->after)) return true;
+    if (fc->after == NULL || flow__token_is_applied(fc->after) || planted(TOKEN_IGNORED))
+        return true;
     if (fc->after_ms == 0) fc->after_ms = now_ms;
     if (now_ms > fc->after_ms + AFTER_WAIT_MS) return redirect(c, rq, a->slot);
     flow_postpone(c);

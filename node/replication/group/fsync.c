@@ -3,6 +3,7 @@
  * waits until the WAL is synced that far. The sync follows `appendfsync`, or starts at once if a
  * client waits for it. */
 #include "node/replication/group/flow_priv.h"
+#include "shard/base/planted.h"
 
 void flow__want_fsync(uint32_t flow, uint64_t offset)
 {
@@ -63,7 +64,8 @@ bool flow__fsync_step(struct flow_worker *fw)
         f->tx_records = fw->tx_records;
         f->asked = false;
         memcpy(f->applied, fw->applied, flows.count * sizeof *f->applied);
-        if (journal_durable_lsn(log) >= f->lsn) return complete(fw) || rose;
+        if (journal_durable_lsn(log) >= f->lsn || planted(FSYNC_SKIPPED))
+            return complete(fw) || rose;
     }
     if (urgent && !f->asked) {
         journal_sync_now(log);
