@@ -2,8 +2,9 @@
  * control thread.
  *
  * With `cluster-initial-nodes`, the leader distributes slots and replicas among the first nodes,
- * one entry at a time. A topology item records whether this has begun or is over, so a new
- * leader completes it and it never happens twice.
+ * one entry at a time. A topology item records whether this has begun or is over, so it never
+ * happens twice. In between, the item lists the nodes in the order of their roles. Any leader can
+ * therefore complete the layout, even if one of those nodes has failed or been removed.
  *
  * Also, a node without keys whose group was deleted makes itself the primary of a new, empty
  * group. */
@@ -16,13 +17,15 @@
 #define MARK BYTES_LIT("initial-layout")
 #define BEGUN "begun"
 #define OVER "over"
+#define SEATS "seats" /* This word is followed by the node id of each seat. */
+#define SEAT_BYTES (2u * TOPO_ID_BYTES)
 /* A node without a group waits this long before it creates one, because a replica that is being
  * forgotten is briefly in no group. */
 #define NO_GROUP_MS 1000u
 
-static bool mark(struct loop *l, const char *value)
+static bool mark(struct loop *l, struct bytes value)
 {
-    struct topo_item_put put = {.name = MARK, .value = bytes_of(value)};
+    struct topo_item_put put = {.name = MARK, .value = value};
     return loop__propose(l, &l->forming, TOPO_CONFIG_SET, &put);
 }
 
@@ -83,27 +86,92 @@ static bool is_ready(const struct loop *l, const struct topo_node *node)
            gossip_vitals(l->gossip, node->info.id) != NULL;
 }
 
-/* Proposes the next entry of the initial layout. Replicas are added before slots, so the cluster
- * serves only when everything is in place. Returns false if nothing is left to do. */
-static bool deal_next(struct loop *l, struct seat *seats, uint32_t count)
+static uint32_t primaries_among(const struct loop *l, uint32_t count)
+{
+    uint32_t primaries = count / (l->settings.initial_replicas + 1);
+    return primaries > 0 ? primaries : 1;
+}
+
+/* Seats the `count` oldest nodes that have not failed, once all of them are ready. */
+static void choose_seats(struct loop *l, uint32_t count)
 {
     const struct topology *t = loop__topology(l);
-    for (uint32_t i = 0; i < count; i++)
-        if (!is_ready(l, seats[i].node)) return true;
-    uint32_t primaries = count / (l->settings.initial_replicas + 1);
-    if (primaries == 0) primaries = 1;
-    spread(seats, count, primaries);
-    for (uint32_t i = count; i-- > 0;) {
-        const struct topo_group *g = topology_group_of(t, seats[i % primaries].node->info.id);
+    size_t bytes = topology_nodes(t) * sizeof(struct seat);
+    struct seat *seats = mem_alloc(MEM_CLUSTER, bytes);
+    uint32_t seated = 0, ready = 0;
+    for (uint32_t i = 0; i < topology_nodes(t); i++) {
+        const struct topo_node *node = topology_node_at(t, i);
+        if ((node->info.flags & TOPO_NODE_WITNESS) == 0 && !node->down)
+            seats[seated++] = (struct seat){node, health__place(l, node->info.id)};
+    }
+    qsort(seats, seated, sizeof seats[0], by_number);
+    while (ready < seated && is_ready(l, seats[ready].node))
+        ready++;
+    if (ready >= count) {
+        struct buf value = {.tag = MEM_CLUSTER};
+        spread(seats, count, primaries_among(l, count));
+        buf_addf(&value, SEATS);
+        for (uint32_t i = 0; i < count; i++)
+            buf_addf(&value, "%s", topo_id_hex(seats[i].node->info.id).text);
+        if (value.len == strlen(SEATS) + (size_t)count * SEAT_BYTES)
+            (void)mark(l, buf_bytes(&value));
+        buf_free(&value);
+    }
+    mem_free(MEM_CLUSTER, seats, bytes);
+}
+
+/* The seats as the topology item lists them. */
+struct layout {
+    const uint8_t *ids;
+    uint32_t count, primaries;
+};
+
+static struct layout layout_of(const struct loop *l, struct bytes value)
+{
+    size_t word = strlen(SEATS);
+    if (value.len < word || memcmp(value.data, SEATS, word) != 0) return (struct layout){0};
+    uint32_t count = (uint32_t)((value.len - word) / SEAT_BYTES);
+    return (struct layout){value.data + word, count, primaries_among(l, count)};
+}
+
+/* Returns the node in seat i, or NULL if it has left the cluster. */
+static const struct topo_node *seated_node(const struct topology *t, const struct layout *y,
+                                           uint32_t i)
+{
+    struct topo_id id;
+    return topo_id_parse(bytes_view(y->ids + (size_t)i * SEAT_BYTES, SEAT_BYTES), &id)
+               ? topology_node_find(t, id)
+               : NULL;
+}
+
+/* Returns the node whose group takes the role of seat i's group: the first of that group's seats
+ * that is still taken, or else of the following group's. NULL means that all nodes have left. */
+static const struct topo_node *head_of(const struct topology *t, const struct layout *y, uint32_t i)
+{
+    for (uint32_t next = 0; next < y->primaries; next++)
+        for (uint32_t k = (i + next) % y->primaries; k < y->count; k += y->primaries)
+            if (seated_node(t, y, k) != NULL) return seated_node(t, y, k);
+    return NULL;
+}
+
+/* Proposes the next entry of the initial layout. Replicas are added before slots, so the cluster
+ * serves only when everything is in place. Returns false if nothing is left to do. */
+static bool deal_next(struct loop *l, const struct layout *y)
+{
+    const struct topology *t = loop__topology(l);
+    for (uint32_t i = y->count; i-- > 0;) {
+        const struct topo_node *head = head_of(t, y, i), *node = seated_node(t, y, i);
+        if (head == NULL) return false;
+        const struct topo_group *g = topology_group_of(t, head->info.id);
         if (g == NULL) return true; /* The node will create its group soon. */
-        if (i >= primaries) {
-            if (topology_group_of(t, seats[i].node->info.id) == g) continue;
-            struct topo_replica_add add = {.group = g->id, .node = seats[i].node->info.id};
+        if (i >= y->primaries) {
+            if (node == NULL || topology_group_of(t, node->info.id) == g) continue;
+            struct topo_replica_add add = {.group = g->id, .node = node->info.id};
             (void)loop__propose(l, &l->forming, TOPO_REPLICA_ADD, &add);
             return true;
         }
-        struct topo_range range = {(uint16_t)(i * SLOT_COUNT / primaries),
-                                   (uint16_t)((i + 1) * SLOT_COUNT / primaries - 1)};
+        struct topo_range range = {(uint16_t)(i * SLOT_COUNT / y->primaries),
+                                   (uint16_t)((i + 1) * SLOT_COUNT / y->primaries - 1)};
         if (topology_owner(t, range.first) != NULL) continue;
         struct topo_slot_assign assign = {.ranges = &range, .ranges_count = 1, .group = g->id};
         (void)loop__propose(l, &l->forming, TOPO_SLOT_ASSIGN, &assign);
@@ -118,29 +186,27 @@ static void form(struct loop *l, uint32_t count)
     const struct topo_item *state = topology_item_find(t, TOPO_CONFIG, 0, MARK);
     const struct topo_group *owner;
     struct topo_range range;
-    if (l->forming.busy) return;
-    if (state == NULL) (void)mark(l, topology_next_range(t, 0, &range, &owner) ? OVER : BEGUN);
-    if (state == NULL || bytes_is(state->value, OVER)) return;
-    size_t bytes = topology_nodes(t) * sizeof(struct seat);
-    struct seat *seats = mem_alloc(MEM_CLUSTER, bytes);
-    uint32_t seated = 0;
-    for (uint32_t i = 0; i < topology_nodes(t); i++) {
-        const struct topo_node *node = topology_node_at(t, i);
-        if ((node->info.flags & TOPO_NODE_WITNESS) == 0)
-            seats[seated++] = (struct seat){node, health__place(l, node->info.id)};
+    if (l->forming.busy || (state != NULL && bytes_is(state->value, OVER))) return;
+    struct layout layout = state != NULL ? layout_of(l, state->value) : (struct layout){0};
+    if (layout.count > 0) {
+        if (!deal_next(l, &layout) && mark(l, BYTES_LIT(OVER)))
+            log_notice("cluster", "slots and replicas were assigned to the first %u{count} nodes",
+                       layout.count);
+    } else if (topology_nodes(t) < count) {
+        return;
+    } else if (state == NULL) {
+        (void)mark(l, bytes_of(topology_next_range(t, 0, &range, &owner) ? OVER : BEGUN));
+    } else {
+        choose_seats(l, count);
     }
-    qsort(seats, seated, sizeof seats[0], by_number);
-    if (seated >= count && !deal_next(l, seats, count) && mark(l, OVER))
-        log_notice("cluster", "slots and replicas were assigned to the first %u{count} nodes",
-                   count);
-    mem_free(MEM_CLUSTER, seats, bytes);
 }
 
-bool membership_was_laid_out(const struct loop *l, uint32_t *replicas_out)
+enum membership_layout membership_layout(const struct loop *l, uint32_t *replicas_out)
 {
     const struct topo_item *state = topology_item_find(loop__topology(l), TOPO_CONFIG, 0, MARK);
     *replicas_out = l->settings.initial_replicas;
-    return l->settings.initial_nodes > 0 && state != NULL && bytes_is(state->value, OVER);
+    if (l->settings.initial_nodes == 0 || state == NULL) return LAYOUT_NONE;
+    return bytes_is(state->value, OVER) ? LAYOUT_OVER : LAYOUT_BEGUN;
 }
 
 static void make_own_group(struct loop *l)
@@ -154,11 +220,10 @@ static void make_own_group(struct loop *l)
 
 void form__tick(struct loop *l)
 {
-    const struct topology *t = loop__topology(l);
     uint32_t count = l->settings.initial_nodes;
     if (ctl_listed_incarnation(l->ctl) == 0) return;
     if (loop__own_group(l) != NULL) l->in_group_ms = l->now_ms;
     if (l->now_ms - l->in_group_ms >= NO_GROUP_MS && l->data_loaded && !l->opts.has_keys())
         make_own_group(l);
-    if (count > 0 && l->data_loaded && topology_nodes(t) >= count && loop__leads(l)) form(l, count);
+    if (count > 0 && l->data_loaded && loop__leads(l)) form(l, count);
 }

@@ -213,10 +213,14 @@ static bool drop_stale_mark(struct loop *l)
     return false;
 }
 
-static void imply_shape(struct loop *l, struct agent_shape shape)
+/* Gives a cluster of cluster-initial-nodes its shape as soon as its layout begins, so that health
+ * checks expect the replicas from the moment that it serves. */
+static void imply_shape(struct loop *l)
 {
+    struct agent_shape shape;
     const char *why;
-    if (membership_was_laid_out(l, &shape.replicas))
+    if (!agent_shape_of(agent_topology(l), &shape) &&
+        membership_layout(l, &shape.replicas) != LAYOUT_NONE)
         agent.proposing = agent_put_shape(l, &agent.call, &shape, &why);
 }
 
@@ -224,15 +228,15 @@ static void tick(struct loop *l)
 {
     const struct topology *t = agent_topology(l);
     struct agent_shape shape;
-    if (!agent_leads(l) || agent.proposing || agent.forgetting || loop_now_ms(l) < agent.plan_at_ms)
-        return;
-    agent.plan_at_ms = loop_now_ms(l) + IDLE_MS + IDLE_MS_PER_NODE * topology_nodes(t);
+    if (!agent_leads(l) || agent.proposing || agent.forgetting) return;
     agent.call.done = proposed;
-    if (!agent_shape_of(t, &shape)) {
-        if (agent_item(t, AGENT_SHAPE_NAME) == NULL) imply_shape(l, shape);
+    if (agent_item(t, AGENT_SHAPE_NAME) == NULL) {
+        imply_shape(l);
         return;
     }
-    if (drop_stale_mark(l) || shape.paused) return;
+    if (loop_now_ms(l) < agent.plan_at_ms) return;
+    agent.plan_at_ms = loop_now_ms(l) + IDLE_MS + IDLE_MS_PER_NODE * topology_nodes(t);
+    if (!agent_shape_of(t, &shape) || drop_stale_mark(l) || shape.paused) return;
     struct agent_view view;
     agent_look(l, NULL, &view);
     struct agent_step step = agent_plan(&view);

@@ -141,7 +141,7 @@ static bool is_in_its_cluster(struct loop *l)
 {
     uint32_t replicas;
     if (ctl_listed_incarnation(loop_ctl(l)) == 0 || topo_id_is_none(loop_leader(l))) return false;
-    return cluster_opts.initial_nodes > 0 ? membership_was_laid_out(l, &replicas)
+    return cluster_opts.initial_nodes > 0 ? membership_layout(l, &replicas) == LAYOUT_OVER
                                           : topology_nodes(agent_topology(l)) > 1;
 }
 
