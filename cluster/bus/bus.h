@@ -69,6 +69,9 @@ struct bus_events {
     /* Returns a reason to refuse a node, even a peer, or NULL to allow it. The callback may be
      * NULL. */
     const char *(*veto)(void *ctx, const struct bus_node *node);
+    /* Returns true if a refused hello is no cause for a warning, because one end is just changing
+     * clusters. `dialled` is the peer that this node dialled, or all zeros. May be NULL. */
+    bool (*expects_refusal)(void *ctx, struct topo_id dialled, const char *why);
     /* Reports the outcome of a bus_meet() attempt. `node` is the node that answered. On failure
      * it is NULL and `why` says why the link was refused, or is "" if there was no answer. May
      * be NULL. */

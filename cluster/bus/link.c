@@ -347,9 +347,21 @@ void bus__link_end(struct bus_link *l)
     bus__link_over(l);
 }
 
+static bool is_expected(const struct bus_link *l, enum bus_refusal refusal, const char *why)
+{
+    const struct bus_events *events = &l->bus->opts.events;
+    bool about_membership = refusal == BUS_REFUSED_CLUSTER || refusal == BUS_REFUSED_NODE ||
+                            refusal == BUS_REFUSED_BY_PEER;
+    return about_membership && events->expects_refusal != NULL &&
+           events->expects_refusal(events->ctx, l->talk.expected, why);
+}
+
 void bus__link_refuse(struct bus_link *l, enum bus_refusal refusal, const char *why)
 {
-    bus__refused(l->bus, refusal, l->name, why);
+    if (is_expected(l, refusal, why))
+        log_verbose("bus", "no link with %s{peer} yet: %s{reason}", l->name, why);
+    else
+        bus__refused(l->bus, refusal, l->name, why);
     if (l->up) {
         bus__link_end(l);
         return;

@@ -193,6 +193,16 @@ static const char *veto(void *ctx, const struct bus_node *node)
     return "another process runs with the same node id: was a data directory copied?";
 }
 
+/* The topology lists a joining node a moment before that node has changed clusters. Other nodes
+ * that dial it meanwhile are refused, and try again. */
+static bool expects_refusal(void *ctx, struct topo_id dialled, const char *why)
+{
+    const struct loop *l = ctx;
+    const struct peer *p = peers__find(l, dialled);
+    return !topo_id_is_none(l->joining.host) || strstr(why, LOOP_WHY_CHANGING) != NULL ||
+           (p != NULL && l->now_ms < p->newcomer_until_ms);
+}
+
 static void take_topology(struct loop *l, bool dial_now)
 {
     bool nodes_changed = dial_now || loop__topology(l)->nodes_version > l->version;
@@ -294,6 +304,7 @@ static enum rc open_bus(struct loop *l, char *why, size_t why_bytes)
                                    .on_link = on_link,
                                    .admit = admit,
                                    .veto = veto,
+                                   .expects_refusal = expects_refusal,
                                    .on_meet = meet__on_dialled,
                                    .ctx = l};
     l->opts.bus.cluster = o.cluster;

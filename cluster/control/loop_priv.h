@@ -25,7 +25,8 @@ struct peer {
      * message says otherwise; 0 if unknown. */
     uint64_t number, raft_id;
     uint64_t dial_at_ms; /* When to give the peer's address to the bus; 0 once that is done. */
-    uint64_t drop_at_ms; /* When to drop the peer if it is not in the topology. */
+    uint64_t newcomer_until_ms; /* Until then the peer may still be joining. */
+    uint64_t drop_at_ms;        /* When to drop the peer if it is not in the topology. */
     /* When the peer's last status message came, or when this node began to watch the peer. */
     uint64_t heard_ms;
     bool has_status, log_failed;

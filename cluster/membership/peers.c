@@ -100,7 +100,8 @@ static void list(struct loop *l, struct peer *p, const struct topo_node *node, b
     if (p->number != node->number) {
         p->number = p->raft_id = node->number;
         p->heard_ms = l->now_ms;
-        p->dial_at_ms = l->now_ms + (dial_now ? 0 : NEWCOMER_MS);
+        p->newcomer_until_ms = l->now_ms + NEWCOMER_MS;
+        p->dial_at_ms = dial_now ? l->now_ms : p->newcomer_until_ms;
     }
     if (p->dial_at_ms == 0 && p->address_crc != address_crc) p->dial_at_ms = l->now_ms;
     p->address_crc = address_crc;
