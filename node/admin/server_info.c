@@ -122,7 +122,6 @@ void shards_info(struct info_writer *w, const struct info_sums *t)
 void clients_info(struct info_writer *w, const struct info_sums *t)
 {
     info_u64(w, "connected_clients", t->connections);
-    info_i64(w, "cluster_connections", 0);
     info_u64(w, "maxclients", config.maxclients);
     int32_t blocked = atomic_load_explicit(&node.blocked, memory_order_relaxed);
     /* Several threads update the counter, so it can briefly be negative. */

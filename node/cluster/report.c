@@ -2,6 +2,7 @@
  * and its links. The workers read a copy under a mutex, for CLUSTER INFO, NODES and LINKS. */
 #include "cluster/control/large.h"
 #include "cluster/membership/membership.h"
+#include "node/admin/info.h"
 #include "node/cluster/cluster_priv.h"
 #include "node/cluster/group.h"
 
@@ -172,6 +173,15 @@ struct cluster_view cluster_view_open(const struct worker *w, bool tls)
 void cluster_view_close(const struct cluster_view *v)
 {
     mem_free(MEM_CLUSTER, (void *)(uintptr_t)v->messages, view_bytes(v->map));
+}
+
+void cluster_links_info(struct info_writer *w, const struct info_sums *t)
+{
+    (void)t;
+    (void)pthread_mutex_lock(&lock);
+    size_t links = newest.links.len / sizeof(struct cluster_link);
+    (void)pthread_mutex_unlock(&lock);
+    info_u64(w, "cluster_connections", links);
 }
 
 void cluster__show_links(struct reply *r)

@@ -2,6 +2,7 @@
 import concurrent.futures
 import contextlib
 import json
+import os
 import shutil
 import signal
 import socket
@@ -150,6 +151,47 @@ def test_dead_and_emptied_nodes_are_replaced():
             declare(primary)
         events = moonctl(emptied, "cluster", "events").stdout
         assert f"node {dead.id} at 127.0.0.1:{dead.port} has failed" in events and "has taken over" in events
+
+
+def seeded(cluster, count):
+    """Starts the first node of a cluster of six that lays itself out, and `count` - 1 more."""
+    args = [*QUICK, "--cluster-initial-nodes", 6, "--cluster-initial-replicas", 1]
+    first = cluster.start_node(args=args)
+    args += ["--cluster-join", f"127.0.0.1:{first.port}"]
+    cluster.nodes = [first] + [cluster.start_node(args=args) for _ in range(count - 1)]
+    return args
+
+
+def test_a_cluster_expects_its_replicas_before_it_serves_and_forms_without_warnings():
+    with Cluster() as cluster:
+        seeded(cluster, 6)
+        with cluster.nodes[0].client() as client:
+            soon(lambda: client.call("CLUSTER", "SLOTS"))
+            assert b"repairs" in client.call("CLUSTER", "AGENT", "SHAPE")
+        cluster.wait_ok()
+        cluster.settle()
+        for node in cluster.nodes:
+            assert not any(word in node.log() for word in ("wrong-cluster", "wrong-node", "refused-by-peer")), node.log()
+            soon(lambda node=node: b"cluster_connections:5\r" in node.call("INFO", "clients"))
+
+
+@pytest.mark.parametrize("joined", [5, 6])
+def test_the_first_layout_ends_although_a_node_loses_its_disk(joined):
+    """With five the layout has not begun, and with six it is mostly under way."""
+    with Cluster() as cluster:
+        args = seeded(cluster, joined)
+        first, victim = cluster.nodes[0], cluster.nodes[4]
+        soon(lambda: len(first.view()) == joined and victim.id in first.view())
+        if joined == 6:
+            soon(lambda: sum("slave" in line.flags for line in first.view().values()) > 0)
+        former = victim.id
+        victim.kill()
+        shutil.rmtree(victim.folder)
+        os.mkdir(victim.folder)
+        victim.start()
+        cluster.nodes += [cluster.start_node(args=args) for _ in range(6 - joined)]
+        soon(lambda: former not in first.view() and roles(first) == ["primary"] * 3 + ["replica"] * 3)
+        cluster.wait_ok()
 
 
 def test_a_shape_in_the_settings_founds_a_cluster_and_lets_it_grow_but_not_shrink():
