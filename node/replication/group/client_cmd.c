@@ -83,7 +83,7 @@ static bool parse_token(struct bytes text, struct flow_token *out)
  * always counts as applied, because a new primary starts with all the writes that survived. */
 bool flow__token_is_applied(const struct flow_token *t)
 {
-    if (flows.loading || flows.stream == 0) return false;
+    if (flows.loading || flows.stream == 0 || t->group != group_number()) return false;
     if (t->at.stream != flows.stream) return t->at.stream == 0 || t->history < flows.history;
     for (uint32_t i = 0; i < flows.count; i++)
         if (flow__applied(i) < t->at.offset[i]) return false;
@@ -115,7 +115,8 @@ static void run_readonly(struct call *c)
             error = "ERR MAXLAG takes a positive number of milliseconds";
         else if (!lag && !parse_token(c->argv[i + 1], after = &token))
             error = "ERR AFTER takes a token that CLIENT TOKEN returned";
-        else if (!lag && token.group != group_number())
+        /* A node that is starting knows no group yet. Its reads check the token's group again. */
+        else if (!lag && group_number() != 0 && token.group != group_number())
             error = "ERR the token is from another group; ask this group's primary for one";
     }
     if (error != NULL) {
