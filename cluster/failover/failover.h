@@ -47,6 +47,7 @@ struct group_settings {
     /* In async mode, how long a restarted member waits for others that may have more data. */
     uint64_t restart_wait_ms;
     bool no_failover; /* As a replica, this node is promoted only on request. */
+    bool async_lease; /* The caller never sets waives_lease. */
 };
 
 struct group_inputs {
@@ -57,6 +58,8 @@ struct group_inputs {
     const struct group_report *report; /* Must be fetched after now_ms was read. */
     /* The node is about to stop: a primary hands over, and a replica does not run for promotion. */
     bool stopping;
+    /* In async mode the primary may serve now without a lease, at the risk of stale answers. */
+    bool waives_lease;
 };
 
 struct group;

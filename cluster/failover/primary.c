@@ -334,6 +334,12 @@ static void list_replicas(struct group *g)
     shorten_lease(g, g->log.confirmed_ms == 0 ? 0 : g->log.confirmed_ms + tenths(g, 10));
 }
 
+static void waive_lease(struct group *g)
+{
+    if (g->in.waives_lease && g->topo->mode == TOPO_ASYNC)
+        g->next_lease_ms = later(g->next_lease_ms, g->in.now_ms + tenths(g, 10));
+}
+
 static void choose_service(struct group *g)
 {
     assert(g->next.service == GROUP_HOLD);
@@ -372,6 +378,7 @@ void group__lead(struct group *g)
     }
     assert(t->join.stage == ATTEMPT_NONE || t->handover.stage == ATTEMPT_NONE);
     list_replicas(g);
+    waive_lease(g);
     choose_service(g);
     assert(g->next.service != GROUP_SERVE || g->in.now_ms < g->next_lease_ms);
     g->heartbeat.stamp_ms = g->in.now_ms;

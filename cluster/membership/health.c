@@ -383,6 +383,21 @@ struct sighting membership_sighting(const struct loop *l, struct topo_id node)
     return s;
 }
 
+bool membership_hears_most_primaries(const struct loop *l)
+{
+    const struct topology *t = loop__topology(l);
+    uint32_t primaries = 0, heard = 0;
+    for (uint32_t i = 0; i < topology_groups(t); i++) {
+        const struct topo_group *g = topology_group_at(t, i);
+        const struct peer *p = peers__find(l, g->primary);
+        if (g->slots_count == 0) continue;
+        primaries++;
+        heard += p != NULL ? is_watched(&l->watched, p->id) && health__is_alive(l, p)
+                           : loop__is_me(l, g->primary);
+    }
+    return heard > primaries / 2;
+}
+
 struct place health__place(const struct loop *l, struct topo_id id)
 {
     const struct topo_node *node = topology_node_find(loop__topology(l), id);

@@ -19,9 +19,13 @@ struct membership_settings {
     uint32_t initial_nodes, initial_replicas;
 };
 void membership_configure(struct loop *l, const struct membership_settings *settings);
-/* Returns true if cluster-initial-nodes is set and the initial layout is finished. *replicas_out
- * gets the configured number of replicas per primary. */
-bool membership_was_laid_out(const struct loop *l, uint32_t *replicas_out);
+/* Returns true if this node has recently heard from most of the primaries that have slots,
+ * counting itself. In a large cluster only voters hear from all. */
+bool membership_hears_most_primaries(const struct loop *l);
+/* Returns how far the initial layout of cluster-initial-nodes has come. *replicas_out gets the
+ * configured number of replicas per primary. */
+enum membership_layout { LAYOUT_NONE, LAYOUT_BEGUN, LAYOUT_OVER };
+enum membership_layout membership_layout(const struct loop *l, uint32_t *replicas_out);
 /* Reports that the node has loaded its data. Until then it is unknown whether it has keys, so it
  * neither joins a cluster nor takes in another node. */
 void membership_data_loaded(struct loop *l);

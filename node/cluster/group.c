@@ -2,9 +2,11 @@
  * iteration of the control thread. It gathers the machine's inputs and carries out its outputs. */
 #include "node/cluster/group.h"
 
+#include "cluster/membership/membership.h"
 #include "node/cluster/handover.h"
 #include "node/cluster/watchdog.h"
 #include "node/replication/group/flow.h"
+#include "shard/base/planted.h"
 
 #define LOADING_HOLD_LEASES 2u
 
@@ -130,10 +132,12 @@ static void turn(struct loop *l)
                               .settings = cluster_group_settings_copy(),
                               .report = &report,
                               .stopping = handover__is_stopping()};
+    in.waives_lease = !in.settings.async_lease && membership_hears_most_primaries(l);
     flow_report(&report);
     /* Without its Raft log, a node can neither be promoted nor change the in-sync set. */
     report.disk_failed |= ctl_failure(ctl) != NULL;
     report.hangs = watchdog_report().shard_hangs || watchdog_report().disk_hangs;
+    if (planted(HANG_UNNOTICED)) report.hangs = report.stalled = false;
     bool hurry = group_step(group, &in);
     cluster_group_lost_bytes = group_status(group).lost_bytes;
     cluster_group_promotion_due = group_status(group).promotion_due;

@@ -121,6 +121,7 @@ static const struct directive rows[] = {
     WORDS("cluster-config-file", "nodes.conf", FIXED),
     {.name = "cluster-node-timeout", .type = CONFIG_I64, LIVE, .shared = true, .preset = "15000", .target = &cluster_opts.node_timeout_ms, .max = INT64_MAX, .applied = cluster_group_settings_changed},
     U32("cluster-lease-time", cluster_group_settings.lease_ms, "1000", GROUP_LEASE_MS_MIN, GROUP_LEASE_MS_MAX, LIVE, .applied = cluster_group_settings_changed),
+    BOOL("cluster-async-lease", cluster_group_settings.async_lease, "yes", LIVE, .shared = true, .applied = cluster_group_settings_changed),
     U32("cluster-voter-timeout", cluster_opts.voter_timeout_ms, "60000", 0, INT32_MAX, LIVE, .shared = true),
     {.name = "cluster-join", .type = CONFIG_LIST, START, .preset = "", .parse = parse_seeds, .print = print_seeds},
     U32("cluster-initial-nodes", cluster_opts.initial_nodes, "0", 0, TOPOLOGY_NODES_MAX, START),

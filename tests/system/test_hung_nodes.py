@@ -90,6 +90,36 @@ def test_primaries_serve_on_when_all_replicas_are_stopped(at_once):
             soon(lambda: primaries[0].error("CLUSTER", "GROUP", "MODE", "sync") == "")  # the last one has passed its vote on
 
 
+def test_without_the_async_lease_primaries_serve_while_they_hear_each_other():
+    with start_cluster(3, 1, args=["--cluster-voter-timeout", "500", "--cluster-node-timeout", "2000"]) as cluster:
+        groups = groups_of(cluster)
+        soon(lambda: all(in_sync(group)[1].info()["raft_role"] in ("leader", "follower") for group in groups))
+        cluster.settle()
+        primaries, replicas = zip(*map(in_sync, groups))
+        for node in cluster.nodes:
+            node.call("CONFIG", "SET", "cluster-voter-timeout", 60000)
+        for replica in replicas:
+            replica.signal(signal.SIGSTOP)
+        soon(lambda: all(group_info(node)["state"] == "no-lease" for node in primaries))
+        for node in primaries:
+            node.call("CONFIG", "SET", "cluster-async-lease", "no", "LOCAL")
+        soon(lambda: all(map(is_primary, primaries)) and "" in [node.error("SET", "key", 1) for node in primaries])
+        for node in primaries[1:]:
+            node.signal(signal.SIGSTOP)
+        soon(lambda: group_info(primaries[0])["state"] == "no-lease")
+
+
+def test_a_replica_that_does_not_know_its_group_yet_takes_a_token():
+    with pair() as cluster:
+        ask(cluster.group, "SET", "key", 1)
+        primary, replica = in_sync(cluster.group)
+        token = primary.call("CLIENT", "TOKEN")
+        for node in cluster.nodes:
+            node.kill()
+        assert replica.start().error("READONLY", "AFTER", token) == ""
+        assert replica.error("GET", "key").startswith(("MOVED", "CLUSTERDOWN"))
+
+
 @pytest.mark.full
 def test_a_node_that_is_left_alone_does_not_take_its_disk_for_hung():
     with start_cluster(1, 0, appendonly="yes", args=["--cluster-node-timeout", "1000"]) as cluster:
