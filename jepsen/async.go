@@ -24,7 +24,12 @@ func appendAndRead(c *client) error {
 	return c.recordCommand(op{Kind: write, Value: value}, "EVAL", appendAndReturn, 1, c.key, value)
 }
 
-func readWholeList(c *client) error { return c.recordCommand(op{Kind: read}, "LRANGE", c.key, 0, -1) }
+func readWholeList(c *client) error {
+	if c.id == readingClient && c.rng.Intn(3) == 0 {
+		c.disconnect() // a replaced primary that kept serving would never send this client to its successor
+	}
+	return c.recordCommand(op{Kind: read}, "LRANGE", c.key, 0, -1)
+}
 
 // A sighting is what the history says about one value.
 type sighting struct {
