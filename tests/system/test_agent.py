@@ -177,13 +177,14 @@ def test_a_cluster_expects_its_replicas_before_it_serves_and_forms_without_warni
 
 @pytest.mark.parametrize("joined", [5, 6])
 def test_the_first_layout_ends_although_a_node_loses_its_disk(joined):
-    """With five the layout has not begun, and with six it is mostly under way."""
+    """With five the layout has not begun. The sixth node is the first to get a role, so the layout is then under way."""
     with Cluster() as cluster:
-        args = seeded(cluster, joined)
-        first, victim = cluster.nodes[0], cluster.nodes[4]
-        soon(lambda: len(first.view()) == joined and victim.id in first.view())
+        args = seeded(cluster, 5)
+        soon(lambda: all(len(node.view()) == 5 and node.info()["raft_role"] in ("leader", "follower") for node in cluster.nodes))
         if joined == 6:
-            soon(lambda: sum("slave" in line.flags for line in first.view().values()) > 0)
+            cluster.nodes.append(cluster.start_node(args=args))
+            soon(lambda: "slave" in cluster.nodes[5].view()[cluster.nodes[5].id].flags)
+        first, victim = cluster.nodes[0], cluster.nodes[-1]
         former = victim.id
         victim.kill()
         shutil.rmtree(victim.folder)
