@@ -37,6 +37,7 @@ struct graphs { /* graphs.c */
     uint32_t cursor;
     uint16_t slot;
     bool holds; /* Some field links nothing, because saved links have come in for it. */
+    bool loads; /* loading.h */
     uint64_t stops_seen;
     struct timer tick;
 };

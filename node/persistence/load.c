@@ -17,6 +17,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "engines/search/loading.h"
 #include "engines/temporal/temporal.h"
 #include "node/cluster/cluster.h"
 #include "node/config/config.h"
@@ -379,6 +380,7 @@ static void follow(struct worker *w, struct loading *l)
     report(ok);
     if (!import_follow(w)) return;
     if (!await(w, NODE_SERVES)) return;
+    search_set_loading(&w->shard, false);
     temporal_start(&w->shard);
     /* Start expiry only now: until the load ends, later commands may still need keys that have
      * expired. */
@@ -390,6 +392,7 @@ static void follow(struct worker *w, struct loading *l)
 static void load_shard(struct worker *w)
 {
     struct loading l = {.worker = w, .quiet = {.fire = on_quiet_over}};
+    search_set_loading(&w->shard, true);
     reactor_arm(&w->shard.reactor, &l.quiet, QUIET_MS);
     follow(w, &l);
     if (timer_armed(&l.quiet)) timer_cancel(w->shard.reactor.timers, &l.quiet);

@@ -6,6 +6,7 @@
  * only ever a hint: without them, the graph is built from the keys. */
 #include <pthread.h>
 
+#include "engines/search/loading.h"
 #include "engines/search/records.h"
 #include "engines/search/search.h"
 #include "engines/search/vector/saved.h"
@@ -171,14 +172,28 @@ static bool hand_over(struct engine_state *e, struct waiting_graph *w)
     return true;
 }
 
+static void hold_index(const struct index *ix, bool on)
+{
+    for (uint32_t i = 0; i < ix->def->fields_count; i++)
+        if (ix->def->fields[i].kind == FIELD_VECTOR) vectors_hold(ix->stores[i].vectors, on);
+}
+
 static void release_holds(struct engine_state *e)
 {
-    for (struct index *ix = e->indexes; ix != NULL; ix = ix->next)
-        for (uint32_t i = 0; i < ix->def->fields_count; i++)
-            if (ix->def->fields[i].kind == FIELD_VECTOR) {
-                vectors_hold(ix->stores[i].vectors, false);
-                search_give_work(e, ix);
-            }
+    for (struct index *ix = e->indexes; ix != NULL; ix = ix->next) {
+        hold_index(ix, false);
+        search_give_work(e, ix);
+    }
+}
+
+void search_set_loading(struct shard *s, bool on)
+{
+    struct engine_state *e = engine_state_on(s, &search_engine);
+    if (e == NULL) return;
+    e->graphs.loads = on;
+    if (on) return;
+    release_holds(e);
+    graphs_work(e);
 }
 
 /* Returns true while records wait. */
@@ -237,6 +252,9 @@ void graphs_work(struct engine_state *e)
             if (index_is_abandoned(ix)) arm_tick(e);
             search_give_work(e, ix);
         }
+    for (const struct index *ix = e->busy; e->graphs.loads && ix != NULL; ix = ix->next_busy)
+        if (!ix->dropped) hold_index(ix, true);
+    if (e->graphs.loads) return;
     if (waiting_count > 0 || e->graphs.holds) e->graphs.holds = look_at_waiting(e);
     if (e->graphs.holds) arm_tick(e);
 }
