@@ -101,6 +101,15 @@ def test_a_search_sees_the_writes_before_it(filled, change, in_multi):
     c.pipeline([("HSET", n, "n", n, "t", "rare" if n % 10 == 0 else "usual", "v", blob(POINTS[n])) for n in gone])
 
 
+def test_as_of_gives_each_shard_its_own_filter():
+    with start_moon(shards=4) as node, node.client() as c:
+        c.call("FT.CREATE", "i", "TEMPORAL", "RETAIN", 600000, "SCHEMA", "n", "NUMERIC", "t", "TEXT", "v", "VECTOR", "HNSW", 6,
+               "TYPE", "FLOAT32", "DIM", DIM, "DISTANCE_METRIC", "L2")
+        write(c, POINTS[:200])
+        for point in POINTS[:20]:
+            assert found(c.call(*knn(point, "@n:[50 +inf]", "AS_OF", 1 << 45))) == nearest(point, range(50, 200))
+
+
 def test_near_copies_on_several_shards():
     """Their codes are equal, so each shard has to hand its floats to the others."""
     r = random.Random(2)

@@ -220,7 +220,8 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     w->query.knn.k = read_u32(&w->asked.rest);
     w->query.key_prefix = read_bytes(&w->asked.rest);
     w->query.hidden_slots = a->hidden_slots;
-    w->query.plan = a->plan;
+    /* The views of AS_OF share no graph, and so have no seats in the plan. */
+    w->query.plan = w->find.has_as_of ? NULL : a->plan;
     if (!match_open(e->host, f->ix, &w->query, counts, &f->match, &w->why)) return false;
     f->awaited =
         (struct awaited){.ix = f->ix, .take = on_match, .reads = reads_documents, .ctx = f};

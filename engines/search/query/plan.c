@@ -30,6 +30,7 @@ void knn_filter_free(struct knn_filter *f)
 void plan_give_filter(struct plan *p, const struct vectors *v, struct knn_filter *f)
 {
     if (p == NULL) return;
+    assert(vectors_seats(v) == p->shards);
     struct plan_filter *left = &p->left[vectors_seat(v)];
     knn_filter_free(&left->filter);
     *left = (struct plan_filter){vectors_team_id(v), *f};

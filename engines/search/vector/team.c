@@ -111,6 +111,11 @@ uint32_t vectors_seat(const struct vectors *v)
     return v->store.seat;
 }
 
+uint32_t vectors_seats(const struct vectors *v)
+{
+    return v->graph->seats;
+}
+
 uint64_t vectors_team_id(const struct vectors *v)
 {
     return v->graph->id;

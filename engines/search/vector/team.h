@@ -17,6 +17,7 @@ void vectors_leave(struct vectors *v);
 bool vectors_team_is_closed(const struct vectors *v);
 bool vectors_team_is_whole(const struct vectors *v); /* All seats are taken, and nobody has left. */
 uint32_t vectors_seat(const struct vectors *v);
+uint32_t vectors_seats(const struct vectors *v);
 uint64_t vectors_team_id(const struct vectors *v);
 uint64_t vectors_team_count(const struct vectors *v);
 
