@@ -914,8 +914,8 @@ static bool open_nearest(struct match *m, struct buf *why)
         !docs_may_have_expired(&m->ix->docs, index_time_ms(m->host, m->ix)))
         return true;
     m->has_filtered = !m->has_scores && m->nears == NULL &&
-                      plan_take_filter(m->q->plan, m->ix->stores[m->knn_field].vectors, &m->filter);
-    if (!m->has_filtered) knn_filter_init(&m->filter, m->ix->docs.end);
+                      plan_take_filter(m->q->plan, &m->ix->stores[m->knn_field], &m->filter);
+    if (!m->has_filtered) knn_filter_init(&m->filter, m->ix);
     if (m->has_scores)
         m->only_scores = mem_zalloc(MEM_EXEC, (m->filter.docs + 1) * sizeof *m->only_scores);
     return true;

@@ -15,9 +15,9 @@ static size_t filter_bytes(const struct knn_filter *f)
     return (f->docs / 64 + 1) * sizeof *f->only;
 }
 
-void knn_filter_init(struct knn_filter *f, uint32_t docs)
+void knn_filter_init(struct knn_filter *f, const struct index *ix)
 {
-    *f = (struct knn_filter){.docs = docs};
+    *f = (struct knn_filter){.docs = ix->docs.end, .changes = ix->changes};
     f->only = mem_zalloc(MEM_EXEC, filter_bytes(f));
 }
 
@@ -38,10 +38,12 @@ void plan_give_filter(struct plan *p, const struct vectors *v, struct knn_filter
     f->only = NULL;
 }
 
-bool plan_take_filter(struct plan *p, const struct vectors *v, struct knn_filter *out)
+bool plan_take_filter(struct plan *p, const union store *s, struct knn_filter *out)
 {
+    const struct vectors *v = s->vectors;
     struct plan_filter *left = p != NULL ? &p->left[vectors_seat(v)] : NULL;
-    if (left == NULL || left->graph_id != vectors_team_id(v) || left->filter.only == NULL)
+    if (left == NULL || left->graph_id != vectors_team_id(v) || left->filter.only == NULL ||
+        left->filter.changes != s->owner->changes)
         return false;
     *out = left->filter;
     *left = (struct plan_filter){0};

@@ -15,8 +15,9 @@ struct knn_filter {
     uint64_t *only; /* NULL: all. */
     uint32_t docs;
     uint64_t count;
+    uint64_t changes; /* Of the index, when the filter was begun. */
 };
-void knn_filter_init(struct knn_filter *f, uint32_t docs);
+void knn_filter_init(struct knn_filter *f, const struct index *ix);
 void knn_filter_free(struct knn_filter *f);
 
 struct plan {
@@ -52,9 +53,9 @@ struct vector_query plan_knn_query(const struct plan *p, const struct index *ix,
                                    const struct knn *knn);
 /* True if there will be another round, so that this shard need not search now. */
 bool plan_waits_for_filters(struct plan *p, const struct vectors *v, const struct vector_query *q);
-/* Both move the bitmap. Taking returns false if this shard has left none. */
+/* Both move the bitmap. Taking returns false if this shard has left none, or its index has changed since. */
 void plan_give_filter(struct plan *p, const struct vectors *v, struct knn_filter *f);
-bool plan_take_filter(struct plan *p, const struct vectors *v, struct knn_filter *out);
+bool plan_take_filter(struct plan *p, const union store *s, struct knn_filter *out);
 
 /* ---- trace.c */
 

@@ -378,7 +378,7 @@ void graph_raise(struct vectors *v, struct node *n, uint8_t level);
 /* Takes its links above the lowest level away, and its floats. */
 void graph_strip(struct vectors *v, struct node *n);
 void tail_remove(struct vectors *v, uint32_t id);
-/* The same for a node that walks can find now. */
+/* Counts a node that has left the tail. Every walk that begins after this call must be able to find it. */
 void tail_depart(struct vectors *v, uint32_t id);
 /* The caller holds the graph's lock. */
 void heir_offer(struct vectors *v, uint32_t id);

@@ -108,6 +108,7 @@ static void admit(struct vectors *v, uint32_t id)
     if (g->linked++ == 0 || g->entry == NO_NODE ||
         node_level(n) > node_level(store_node(&v->store, g->entry)))
         g->entry = id;
+    tail_remove(v, id);
     tail_depart(v, id);
 }
 

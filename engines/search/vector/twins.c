@@ -23,12 +23,13 @@ static bool hang_on(struct vectors *v, uint32_t id, uint32_t head)
     pthread_mutex_lock(&v->graph->lock);
     bool is_linked = h->state == NODE_LINKED;
     if (is_linked) {
-        tail_depart(v, id);
+        tail_remove(v, id);
         n->state = NODE_TWIN;
         *before_of(v, id) = head;
         n->next = h->next;
         if (h->next != NO_NODE) *before_of(v, h->next) = id;
         h->next = id;
+        tail_depart(v, id);
     }
     pthread_mutex_unlock(&v->graph->lock);
     return is_linked;

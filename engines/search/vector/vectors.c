@@ -35,7 +35,6 @@ void tail_remove(struct vectors *v, uint32_t id)
 
 void tail_depart(struct vectors *v, uint32_t id)
 {
-    tail_remove(v, id);
     v->recent[v->departures % RECENT_MAX] = id;
     v->departures++;
 }
