@@ -79,3 +79,12 @@ def test_shortest_cycles_and_huge_averages(g):
     assert len(g.rows(cycles % "-")) == 6
     assert g.rows("UNWIND [1.5e308, 1.7e308] AS x RETURN avg(x)") == [[pytest.approx(1.6e308)]]
     assert g.rows("CALL db.idx.fulltext.queryNodes('None', 'kiwi') YIELD node RETURN node") == []
+
+
+def test_the_short_form_of_drop_index_takes_nodes_before_edges(g):
+    """Graphiti drops the indexes of edges this way."""
+    g.rows("CREATE INDEX FOR (n:Same) ON (n.k)")
+    g.rows("CREATE INDEX FOR ()-[e:Same]-() ON (e.k)")
+    for left in ([["RELATIONSHIP"]], []):
+        g.rows("DROP INDEX ON :Same(k)")
+        assert g.rows("CALL db.indexes() YIELD entitytype") == left

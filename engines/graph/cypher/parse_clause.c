@@ -241,6 +241,7 @@ static void parse_index(struct parser *p, struct clause *c)
     if (take_word(p, "ON")) {
         expect(p, ':');
         spec.label = parse__symbol(p)->text;
+        spec.or_edges = c->kind == CLAUSE_DROP_INDEX;
     } else {
         subject = parse_index_subject(p, &spec);
     }

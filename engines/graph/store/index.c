@@ -301,6 +301,11 @@ bool graph_drop_index(struct gctx *c, const struct graph_index_spec *spec)
         .label = graph_name_find(t, spec->edges ? GRAPH_TYPES : GRAPH_LABELS, spec->label),
         .keys = {graph_name_find(t, GRAPH_KEYS, spec->key)}};
     uint32_t id = graph__find_index(t, &index);
+    if (id == GRAPH_NONE && spec->or_edges) {
+        index.edges = true;
+        index.label = graph_name_find(t, GRAPH_TYPES, spec->label);
+        id = graph__find_index(t, &index);
+    }
     if (id == GRAPH_NONE)
         return spec->lenient ||
                gctx_fail(c, "ERR Unable to drop index on :%.*s(%.*s): no such index.",

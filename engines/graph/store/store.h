@@ -107,7 +107,8 @@ enum graph_index_kind {
 struct graph_index_spec {
     enum graph_index_kind kind;
     bool edges;
-    bool lenient; /* IF NOT EXISTS, IF EXISTS */
+    bool or_edges; /* `DROP INDEX ON :Name(key)` means an index of edges if nodes have none. */
+    bool lenient;  /* IF NOT EXISTS, IF EXISTS */
     struct bytes label, key;
     struct gvalue options; /* a map or null */
 };
