@@ -125,6 +125,7 @@ static void begin_attempt(struct exec *x, struct gjob *j, uint64_t used_ms)
     o.timeout_ms = time_limit_ms(x, o.timeout_ms);
     o.memory = work_memory_for(x->argv[x->spec->keys.first]);
     o.is_killed = is_killed;
+    o.may_read_files = !(x->access & ACCESS_SCOPED);
     if (o.timeout_ms != 0) o.timeout_ms = o.timeout_ms > used_ms ? o.timeout_ms - used_ms : 1;
     o.memory_bytes_max = (size_t)graph_settings.query_bytes;
     o.now_us = x->now_ms * 1000;

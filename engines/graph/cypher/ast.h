@@ -223,6 +223,11 @@ struct clause {
     struct query *query;
     const struct gprocedure *procedure;
     ARRAY(struct graph_index_spec) indexes;
+    /* LOAD CSV is an UNWIND with a separator, whose expression is the file's URL. */
+    struct {
+        uint8_t separator;
+        bool has_header;
+    } csv;
 
     /* From the checker. */
     struct scope scope;            /* before it */

@@ -31,6 +31,24 @@ static void parse_unwind(struct parser *p, struct clause *c)
     APPEND(p->cc, c->items, item);
 }
 
+static void parse_load_csv(struct parser *p, struct clause *c)
+{
+    expect_word(p, "CSV");
+    c->csv.has_header = take_word(p, "WITH");
+    if (c->csv.has_header) expect_word(p, "HEADERS");
+    expect_word(p, "FROM");
+    parse_unwind(p, c);
+    c->csv.separator = ',';
+    if (!take_word(p, "FIELDTERMINATOR")) return;
+    if (!take(p, TOKEN_STRING)) token_unexpected(p->cc, p->t, "a string");
+    struct bytes text = p->t[-1].text;
+    if (text.len != 1 || strchr("\"\r\n", text.data[0]) != NULL)
+        compiler_fail(
+            p->cc, p->t[-1].start,
+            "CSV field terminator can only be one character wide, and no quote or line end");
+    c->csv.separator = text.data[0];
+}
+
 static struct item parse_item(struct parser *p)
 {
     const struct token *first = p->t;
@@ -278,7 +296,7 @@ static const struct {
     {"SET", CLAUSE_SET, parse_set},           {"REMOVE", CLAUSE_SET, parse_remove},
     {"DELETE", CLAUSE_DELETE, parse_exprs},   {"DETACH", CLAUSE_DELETE, parse_detach},
     {"CALL", CLAUSE_PROCEDURE, parse_call},   {"FOREACH", CLAUSE_FOREACH, parse_foreach},
-    {"DROP", CLAUSE_DROP_INDEX, parse_index},
+    {"DROP", CLAUSE_DROP_INDEX, parse_index}, {"LOAD", CLAUSE_UNWIND, parse_load_csv},
 };
 
 static struct clause *parse_clause(struct parser *p)
@@ -293,9 +311,6 @@ static struct clause *parse_clause(struct parser *p)
         clauses[i].parse(p, c);
         return c;
     }
-    if (token_is(p->t, "LOAD"))
-        compiler_fail(p->cc, c->at,
-                      "LOAD CSV is not supported: send the rows as a parameter and UNWIND it");
     token_unexpected(p->cc, p->t, "a clause such as MATCH, WITH, CREATE or RETURN");
 }
 

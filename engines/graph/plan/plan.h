@@ -88,8 +88,8 @@ extern const struct op_type op_all_scan, op_label_scan, op_id_seek, op_index_sca
 extern const struct op_type op_traverse, op_expand_into, op_edge_ends, op_trails,
     op_path;                                           /* traverse.c */
 extern const struct op_type op_reachable, op_shortest; /* shortest.c */
-extern const struct op_type op_sink, op_results, op_filter, op_project, op_unwind, op_distinct,
-    op_skip, op_limit; /* stream.c */
+extern const struct op_type op_sink, op_results, op_filter, op_project, op_unwind, op_load_csv,
+    op_distinct, op_skip, op_limit; /* stream.c */
 extern const struct op_type op_optional, op_union, op_call, op_foreach, op_procedure,
     op_subquery;                               /* apply.c */
 extern const struct op_type op_eager, op_sort; /* sort.c */

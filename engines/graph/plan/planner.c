@@ -169,7 +169,11 @@ static void plan_clause(struct builder *b, const struct clause *c)
         break;
     case CLAUSE_UNWIND:
     case CLAUSE_PROCEDURE:
-        plan__append(b, c->kind == CLAUSE_UNWIND ? &op_unwind : &op_procedure, c);
+        plan__append(b,
+                     c->kind != CLAUSE_UNWIND ? &op_procedure
+                     : c->csv.separator != 0  ? &op_load_csv
+                                              : &op_unwind,
+                     c);
         plan_where(b, c);
         b->many = true;
         break;

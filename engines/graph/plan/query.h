@@ -22,6 +22,7 @@ struct gquery_options {
     uint64_t timeout_ms;           /* since gquery_new(); 0: none */
     size_t memory_bytes_max;       /* 0: no cap */
     struct work_memory memory;     /* empty; it names the workspace */
+    bool may_read_files;           /* LOAD CSV is allowed */
     int64_t now_us;
     uint64_t seed;
     /* Takes each row, borrowed for the call; of EXPLAIN and PROFILE each line instead, as one string. It runs on the
