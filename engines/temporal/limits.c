@@ -53,7 +53,11 @@ static bool writes_retained_key(const struct history *h, const struct request *r
 /* Judged by rules and settings alone, which all shards share. Values of workspaces are never on disk. */
 static bool copies_from_disk(const struct history *h, const struct request *rq)
 {
-    uint32_t op = rq->spec->opcode;
+    const struct cmd_spec *spec = rq->spec;
+    bool flushes_slots = spec->opcode == OP_NONE && (spec->flags & CMD_WRITE) &&
+                         (spec->acl & ACL_KEYSPACE) && spec->keys.first == 0 &&
+                         spec->key_specs_count == 0;
+    uint32_t op = flushes_slots ? OP_FLUSHDB : spec->opcode;
     if ((op != OP_FLUSHALL && op != OP_FLUSHDB && op != OP_SWAPDB) ||
         (rq->access & ACCESS_SCOPED) || db_tier(h->shard->ks) == NULL ||
         h->shard->shared->maxmemory == 0)

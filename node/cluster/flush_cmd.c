@@ -54,6 +54,20 @@ static void keep_own_slots(struct choice *c)
         c->slot[slot] &= w->map->group_of[slot] == w->map->nodes[w->map_me].group;
 }
 
+/* The keys of a slot that moves key by key are on two nodes. Returns false after replying so. */
+static bool none_is_moving(struct exec *x, const struct choice *c)
+{
+    const struct slotmap *map = worker_self()->map;
+    for (uint32_t i = 0; i < map->marks_count; i++) {
+        if (!c->slot[map->marks[i].slot]) continue;
+        reply_errorf(x->reply,
+                     "ERR Slot %u is being migrated: finish or cancel that with CLUSTER SETSLOT",
+                     map->marks[i].slot);
+        return false;
+    }
+    return true;
+}
+
 /* ---- deleting */
 
 struct doomed {
@@ -89,10 +103,10 @@ static bool flush_slot(struct exec *x, uint16_t slot)
     return true;
 }
 
-/* Returns false after replying that the WAL has no room. The slots before that one are empty. */
+/* Returns false after replying an error. If the WAL had no room, the earlier slots are empty. */
 static bool flush_slots(struct exec *x, struct choice *c)
 {
-    bool ok = true;
+    bool ok = none_is_moving(x, c);
     keep_own_slots(c);
     for (uint32_t slot = db_next_slot(x->ks, 0, 0); ok && slot < SLOT_COUNT;
          slot = db_next_slot(x->ks, 0, slot + 1)) {

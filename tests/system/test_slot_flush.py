@@ -48,3 +48,21 @@ def test_a_node_flushes_only_its_own_slots():
         second.call("SET", "{a}", 1)
         assert first.call("SFLUSH", 10, 16383) == [[10, 8191]] and first.call("SFLUSH", 9000, 9000) == []
         assert (first.call("DBSIZE"), second.call("DBSIZE")) == (0, 1)
+
+
+def test_a_slot_that_moves_key_by_key_is_not_flushed():
+    with start_cluster(primaries=2) as cluster:
+        source, target = cluster.primaries
+        source.call("SET", "{b}", 1)
+        slot = source.call("CLUSTER", "KEYSLOT", "{b}")
+        target.call("CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
+        source.call("CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
+        assert "being migrated" in source.error("SFLUSH", 0, 16383) and "being migrated" in target.error("CLUSTER", "FLUSHSLOT", slot)
+        assert source.call("SFLUSH", 0, 9) == [[0, 9]] and source.call("DBSIZE") == 1
+
+
+def test_a_flush_does_not_load_offloaded_values_as_history():
+    with start_cluster(primaries=1, args=["--disk-offload", "yes", "--maxmemory", "100mb"]) as cluster:
+        node = cluster.primaries[0]
+        node.call("TEMPORAL.RETAIN", "h", 600000)
+        assert "as history" in node.error("SFLUSH", 0, 16383) and "as history" in node.error("CLUSTER", "FLUSHSLOT", 1)
