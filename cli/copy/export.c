@@ -20,7 +20,7 @@ static const char epilogue[] =
     "redis-server 7.0 and later, Valkey and Moon load the file, as dump.rdb in an empty "
     "directory.\n"
     "Of a cluster it holds all slots, one group after the other. The nodes go on serving.\n"
-    "With --for redis8 it also holds indexes, suggestions and vector sets, and needs Redis 8.\n"
+    "With --for redis8 it also holds indexes and vector sets, and needs Redis 8.\n"
     "What only Moon can load is left out and named, unless --for moon is given.\n"
     "\nexamples:\n"
     "  moonctl export rdb /backup/monday.rdb\n"
@@ -39,6 +39,7 @@ struct export
     uint32_t reader; /* enum reader */
     bool keeps; /* Definitions for Redis 8 are being kept. They are written before the first key. */
     struct kept_definitions kept;
+    const char *suggestions; /* A glob for the keys that hold suggestions, or NULL. */
     bool alone;
     FILE *file;
     struct buf out, args, kinds, value, later;
@@ -82,7 +83,7 @@ static void add_key(struct export *e, struct snapshot *s)
 {
     const struct rdb_file *f = &s->file;
     add_kept(e);
-    if (e->reader == FOR_REDIS8) rewrite_for_redis8(s, &e->value);
+    if (e->reader == FOR_REDIS8) rewrite_for_redis8(s, e->suggestions, &e->value);
     if (e->reader != FOR_MOON && s->module[0] != 0) count_kind(e, s->module, f->key);
     if (e->reader != FOR_MOON && s->type > RDB_STREAM_3) count_kind(e, "", f->key);
     if (e->reader != FOR_MOON && is_private(s->module)) return;
@@ -282,7 +283,8 @@ enum cli_exit cli_export(int argc, char **argv)
                        .later.tag = MEM_CONN};
     // clang-format off
     const struct args_option options[] = {
-        {.name = "for", .kind = ARGS_CHOICE, .target = &e.reader, .choices = readers, .help = "redis; redis8: with indexes, suggestions and vector sets; moon: with graphs, queues, indexes and history"},
+        {.name = "for", .kind = ARGS_CHOICE, .target = &e.reader, .choices = readers, .help = "redis; redis8: with indexes and vector sets; moon: with graphs, queues, indexes and history"},
+        {.name = "suggestions", .kind = ARGS_TEXT, .target = &e.suggestions, .value = "PATTERN", .help = "with --for redis8: the keys of FT.SUGADD; otherwise they stay sorted sets"},
         {.name = "alone", .kind = ARGS_FLAG, .target = &e.alone, .help = "only this node's slots, not its cluster"},
         PEER_OPTIONS(&e.node),
     };

@@ -23,8 +23,9 @@ uint64_t kept_definitions_write(struct kept_definitions *k, struct buf *out);
 #define VECTOR_SET "moon-vset" /* its module type in a snapshot */
 
 /* Rewrites the current key of the snapshot into `out`, if it holds suggestions or a vector set, and then changes the snapshot's
- * type, module and value. Anything else stays as it is. */
-void rewrite_for_redis8(struct snapshot *s, struct buf *out);
+ * type, module and value. Anything else stays as it is. Suggestions cannot be told from an application's own sorted set, so
+ * their keys must match the glob `suggestions`, which may be NULL. */
+void rewrite_for_redis8(struct snapshot *s, const char *suggestions, struct buf *out);
 
 /* ---- redis8_graph.c: Redis stores a vector set with its HNSW graph, and insists that every link has one in the other direction.
  * Moon's graphs have no such rule, so the export builds one that has. */

@@ -6,6 +6,7 @@
 
 #include "cli/backup/store.h"
 #include "cli/copy/for_redis8.h"
+#include "shard/base/glob.h"
 #include "shard/base/utf8.h"
 #include "shard/rdb/module.h"
 #include "shard/rdb/types.h"
@@ -21,7 +22,7 @@ static bool cut_at_zero(struct bytes *member, struct bytes *out)
     return true;
 }
 
-/* An application's own members may have zero bytes too, but hardly a text behind its own lower case. */
+/* This rules out most other sorted sets that the pattern matches. */
 static bool is_folded(struct bytes folded, struct bytes text)
 {
     size_t same = 0;
@@ -217,10 +218,11 @@ static bool rewrite_vector_set(struct rdb_in *in, struct buf *out)
     return ok;
 }
 
-void rewrite_for_redis8(struct snapshot *s, struct buf *out)
+void rewrite_for_redis8(struct snapshot *s, const char *suggestions, struct buf *out)
 {
     struct rdb_in in;
-    bool is_sorted_set = s->type == RDB_ZSET;
+    bool is_sorted_set = s->type == RDB_ZSET && suggestions != NULL &&
+                         glob_match(bytes_of(suggestions), s->file.key, false);
     if (!is_sorted_set && strcmp(s->module, VECTOR_SET) != 0) return;
     out->len = 0;
     rdb_in_init(&in, s->value);

@@ -35,9 +35,10 @@ def test_indexes_and_suggestions(tmp_path):
             c.call("FT.CREATE", name, *words.split())
         c.pipeline([("FT.CREATE", "sparse", "SCHEMA", "s", "SPARSE"), ("FT.SYNUPDATE", "hashes", "g", "auto", "wagen"), ("FT.SYNUPDATE", "hashes", "h", "auto", "karre"),
                     ("FT.ALIASADD", "alias", "hashes"), ("FT.DICTADD", "d", "one", "two"), ("HSET", "h:1", "u", "wagen", "n", 1),
-                    ("FT.SUGADD", "s", "Hello", 2, "PAYLOAD", "p"), ("FT.SUGADD", "s", "Ärger", 1), ("ZADD", "z", 0, "a\0b\0composite")])
+                    ("FT.SUGADD", "s", "Hello", 2, "PAYLOAD", "p"), ("FT.SUGADD", "s", "Ärger", 1), ("ZADD", "z", 0, "bob\0Bob\0composite")])
         plain, _ = export(node, tmp_path)
-        dump, said = export(node, tmp_path, "--for", "redis8")
+        dump, said = export(node, tmp_path, "--for", "redis8", "--suggestions", "s*")
+        assert b"bob\0Bob" in dump
         assert b"documents" not in plain and b"hello" in plain and b"hello" not in dump
         assert "the index sparse, since Redis has no SPARSE" in said and "trietype0" in said and "definitions" not in said
         with start_moon(shards=3, folder=str(tmp_path), appendonly="no") as back:
