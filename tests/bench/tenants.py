@@ -10,6 +10,8 @@ p99       of the quiet tenant's requests, each from when it was sent. A client t
 stalled   the share of the time in which one of them had waited for over ten times the p99 alone. Where it is above 1 %, clients
           that send at a fixed rate whatever happens see a worse p99.
 
+CPU       the longest iteration of the shard's event loop that was sampled, in CPU time. It stays true on a busy machine.
+
 Exit 1 if the quiet tenant loses a key or its script, gets an error, or its p99 grows more than 3 times.
 """
 import argparse
@@ -17,6 +19,7 @@ import contextlib
 import itertools
 import multiprocessing
 import os
+import re
 import sys
 import threading
 import time
@@ -93,20 +96,21 @@ def measure(load, seconds, settings):
         quiet.pipeline([("SET", i, "q" * 100) for i in range(KEYS)])
         script = quiet.call("SCRIPT", "LOAD", "return 1")
         alone = p99(latencies(quiet, seconds / 2))
+        greedy.admin.call("CONFIG", "RESETSTAT")
         process = multiprocessing.get_context("fork").Process(target=be_greedy, args=(clients, load))
         process.start()
         try:
             beside = latencies(quiet, seconds)
             keeps = quiet.call("DBSIZE") == KEYS and quiet.call("SCRIPT", "EXISTS", script) == [1]
-            resident = int(greedy.admin.call("INFO", "memory").split(b"used_memory_rss:")[1].split()[0])
+            info = greedy.admin.call("INFO", "everything")
         finally:
             process.kill()
             process.join()
-        node.kill()
     stalled = sum(max(0, one - 10 * alone) for one in beside) / seconds
+    resident, longest = (float(re.search(name + rb"([\d.]+)", info)[1]) for name in (b"used_memory_rss:", b"pass_max_usec="))
     holds = keeps and p99(beside) <= BOUND * alone
     print(f"{load:13}{alone * 1e6:9.0f}{p99(beside) * 1e6:10.0f}{p99(beside) / alone:7.1f}{beside[-1] * 1e3:9.1f}{100 * stalled:10.1f}"
-          f"{resident >> 20:9}  {'all' if keeps else 'LOST':6}{'' if holds else 'missed'}", flush=True)
+          f"{longest / 1e3:9.1f}{resident / 2**20:9.0f}  {'all' if keeps else 'LOST':6}{'' if holds else 'missed'}", flush=True)
     return holds
 
 
@@ -118,7 +122,7 @@ def main():
     options = parser.parse_args(sys.argv[1:split])
     if unknown := set(options.loads) - set(LOADS):
         parser.error(f"there is no load {unknown.pop()}")
-    print("load         alone µs beside µs  times   max ms stalled %   RSS MB  keys")
+    print("load         alone µs beside µs  times   max ms stalled %   CPU ms   RSS MB  keys")
     results = [measure(load, options.seconds, sys.argv[split + 1:]) for load in options.loads or LOADS]
     return 0 if all(results) else 1
 
