@@ -8,6 +8,10 @@
  * threshold is lower and the share is higher. If writes still outrun compaction, they pay for it
  * with longer slices.
  *
+ * In a cache at its limit, cycles never end, and the lap is most of their cost. So while pages
+ * have few holes, a cycle leaves the lap as soon as it finds little to move, and the next cycle goes
+ * on from that place.
+ *
  * Some waste is out of reach, such as that of search indexes. So after cycles that moved little,
  * the shard backs off exponentially until the waste grows. */
 #include "shard/exec/compaction.h"
@@ -26,6 +30,8 @@
 #define WAIT_MAX_MS 300000u
 #define PAID_NS_PER_BYTE 16u
 #define PAID_BYTES_MAX (UINT64_C(1) << 20)
+#define POOR_NS_PER_BYTE 8u /* A lap that takes longer to move a byte is mostly searching. */
+#define PROGRAM_BYTES (12u << 20)
 #define LITTLE_BYTES (128u << 10)
 
 struct compaction_settings compaction_settings;
@@ -38,11 +44,13 @@ struct compaction {
     struct timer timer;
     enum phase phase;
     int64_t grown_bytes; /* db_grown_bytes() at the last slice. */
-    bool has_rested;
-    uint64_t lap_ns; /* Time spent on the lap since the last sweep. */
+    bool has_rested, may_leave_lap;
+    uint64_t lap_ns, lap_bytes; /* Time spent on the lap since the last sweep, and what it moved. */
+    uint64_t plan_ns;           /* Time spent on planning in this cycle. */
+    bool is_in_lap;             /* The last cycle left its lap unfinished. */
     struct db_lap lap;
     uint64_t look_ns, wait_ms, wait_until_ns, owed_ns;
-    /* Bytes moved in this cycle, and the waste that remained after the last one. */
+    /* Bytes moved since the lap began, and the waste that remained after the last one. */
     uint64_t moved_bytes, waste_left;
     struct compaction_stats stats;
 };
@@ -99,6 +107,18 @@ static uint32_t urgency(const struct shard *s, struct resident r)
     return percent > near_limit ? percent : near_limit;
 }
 
+/* True if the node is at its limit, but little of the waste lies between blocks, where moving
+ * them could help. The rest is free pages and the allocator's own memory. There must also be room
+ * for the work budget and the program within 1.2 times maxmemory, which a small limit lacks. */
+static bool has_few_holes(const struct shard *s, struct resident r)
+{
+    struct mem_stats m;
+    uint64_t max = s->shared->maxmemory;
+    if (r.bytes <= max || r.bytes + max / 16 + PROGRAM_BYTES > max + max / 5) return false;
+    mem_stats_read(&m);
+    return m.active_bytes < m.allocated_bytes + max / 20;
+}
+
 /* True if a multi-shard transaction has locked the key. */
 static bool is_locked(void *shard, const struct record *r)
 {
@@ -119,8 +139,13 @@ void compaction_poll(struct shard *s)
     if (percent == 0 || (now_ns < c->wait_until_ns && !has_grown)) return;
     if (is_far_behind(s, r)) mem_release_sooner();
     c->phase = PLANS;
-    c->lap = (struct db_lap){.is_held = is_locked, .ctx = s};
-    c->moved_bytes = c->owed_ns = 0;
+    if (!c->is_in_lap) {
+        c->lap = (struct db_lap){.is_held = is_locked, .ctx = s};
+        c->moved_bytes = 0;
+    }
+    c->is_in_lap = true;
+    c->may_leave_lap = has_few_holes(s, r);
+    c->owed_ns = c->plan_ns = 0;
     c->has_rested = true;
     stat_set(&c->stats.percent, percent);
     task_wake(&s->reactor.tasks, &c->task);
@@ -136,7 +161,8 @@ static void move_block(void *compaction, void *block, size_t bytes)
 
 static void end_cycle(struct compaction *c)
 {
-    bool was_useful = c->moved_bytes >= LITTLE_BYTES || compaction_settings.ignore_bytes == 1;
+    bool was_useful =
+        c->is_in_lap || c->moved_bytes >= LITTLE_BYTES || compaction_settings.ignore_bytes == 1;
     c->wait_ms = was_useful ? 0 : c->wait_ms == 0 ? 100 : 2 * c->wait_ms;
     if (c->wait_ms > WAIT_MAX_MS) c->wait_ms = WAIT_MAX_MS;
     c->wait_until_ns = c->shard->reactor.mono_ns + c->wait_ms * MS_NS;
@@ -155,11 +181,12 @@ static void step(struct compaction *c)
         break;
     case SWEEPS:
         if (!slab_sweep_step(move_block, c)) c->phase = MOVES;
-        c->lap_ns = 0;
+        c->lap_ns = c->lap_bytes = 0;
         break;
     case MOVES:
         if (compaction_settings.enabled && db_compact_step(c->shard->ks, &c->lap)) break;
         db_lap_free(&c->lap);
+        c->is_in_lap = false;
         c->phase = FINISHES;
         break;
     case FINISHES:
@@ -173,6 +200,16 @@ static void step(struct compaction *c)
     }
 }
 
+/* The lap gets at least as much time as the plan took, so that it ends on a large shard too. */
+static void note_lap_step(struct compaction *c, uint64_t ns, uint64_t bytes)
+{
+    c->lap_ns += ns;
+    c->lap_bytes += bytes;
+    if (c->phase == MOVES && c->may_leave_lap && c->lap_ns > SLICE_NS + c->plan_ns &&
+        c->lap_ns > c->lap_bytes * POOR_NS_PER_BYTE)
+        c->phase = FINISHES;
+}
+
 /* Runs one slice and returns its duration in nanoseconds. */
 static uint64_t run_slice(struct compaction *c, uint64_t slice_ns)
 {
@@ -181,12 +218,15 @@ static uint64_t run_slice(struct compaction *c, uint64_t slice_ns)
     struct moved before = mem_moved;
     uint64_t start_ns = clock_mono_ns(clock), spent_ns = 0;
     while (c->phase != RESTS && spent_ns < slice_ns) {
-        uint64_t bytes = mem_moved.bytes;
+        uint64_t bytes = mem_moved.bytes, before_ns = spent_ns;
+        enum phase phase = c->phase;
         for (uint32_t i = c->phase == MOVES ? STEPS_AT_ONCE : 1;
              i > 0 && mem_moved.bytes - bytes < LITTLE_BYTES; i--)
             step(c);
         c->moved_bytes += mem_moved.bytes - bytes;
         spent_ns = clock_mono_ns(clock) - start_ns;
+        if (phase == PLANS) c->plan_ns += spent_ns - before_ns;
+        if (phase == MOVES) note_lap_step(c, spent_ns - before_ns, mem_moved.bytes - bytes);
     }
     (void)slab_use(slab);
     stat_bump(&c->stats.hits, mem_moved.blocks - before.blocks);
@@ -211,7 +251,6 @@ static bool run(struct task *t, uint32_t budget_us)
     uint64_t spent_ns = run_slice(c, SLICE_NS + paid_ns);
     c->grown_bytes = db_grown_bytes(s->ks);
     c->has_rested = false;
-    c->lap_ns += spent_ns;
     if (c->phase == MOVES && c->lap_ns > LAP_TURN_NS && is_far_behind(s, r)) c->phase = PLANS;
     if (c->phase == RESTS || writes_pay) return c->phase != RESTS;
     uint32_t percent = urgency(s, r);
