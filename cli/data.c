@@ -12,9 +12,9 @@ struct data {
     const char *action, *dir;
 };
 
-static const char epilogue[] = "check says whether the log is whole, and what a repair would lose; "
+static const char epilogue[] = "check says whether the WAL is whole, and what a repair would lose; "
                                "it changes nothing. Exit 10: damaged.\n"
-                               "repair cuts the log at the damage: what follows it in that log, "
+                               "repair cuts the WAL at the damage: what follows it in that WAL, "
                                "and what depends on it, is given up.\n"
                                "DIR is the data directory (dir) of a node that is stopped.\n"
                                "\nexamples:\n"
@@ -73,7 +73,7 @@ enum cli_exit cli_data(int argc, char **argv)
     code = run_moon(d.dir, false); /* the plan */
     if (check || code != CLI_UNHEALTHY) return code;
     if (d.dry_run) return CLI_OK;
-    if (!d.yes && !cli_confirm("Cut the log there? What is named above is lost."))
+    if (!d.yes && !cli_confirm("Cut the WAL there? What is named above is lost."))
         return CLI_REFUSED;
     return run_moon(d.dir, true);
 }

@@ -301,7 +301,7 @@ const char *rl__change_refused(const struct rl *rl, const struct rl_change *chan
 {
     const struct raft *r = &rl->raft;
     if (r->configuration_uncommitted_index != 0 || r->leader_state.promotee_id != 0)
-        return "another change is under way";
+        return "another change is in progress";
     if (!guard_on(GUARD_CHANGE)) return NULL;
     if (rl->lead_from == 0 || r->last_applied < rl->lead_from)
         return "this leader has not committed anything yet";

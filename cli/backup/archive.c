@@ -285,7 +285,7 @@ static enum cli_exit turn(struct archiver *a, const struct schedule *s, bool is_
     if (outcome == FAILED) return CLI_FAILED;
     if (is_last && outcome == BROKEN)
         return cli_fail(CLI_FAILED, "The next run makes a new backup.",
-                        "backup: stopped while the log could not be archived");
+                        "backup: stopped while the WAL could not be archived");
     bool due = !is_last && (double)(clock_wall_us(&clock_real) - a->backup_us) >= s->every_s * 1e6;
     if (outcome == BROKEN && a->name[0] != 0)
         fprintf(stderr, "a primary is another one, or its log does not go on where the archive "

@@ -270,7 +270,7 @@ enum cli_exit scratch_start(struct scratch *s, const char *folder, int64_t until
         peer_forget(&s->peer);
         struct bytes info = PEER_CALL(&s->peer, "INFO", "persistence")->text;
         if (s->peer.failure == CLI_OK && fields_number(info, "loading") == 0) return CLI_OK;
-        cli_progress("replaying the log: %.0f %%", fields_number(info, "loading_loaded_perc"));
+        cli_progress("replaying the WAL: %.0f %%", fields_number(info, "loading_loaded_perc"));
     }
     return cli_fail(CLI_FAILED, NULL, "restore: interrupted");
 }

@@ -16,7 +16,7 @@ static const char epilogue[] =
     "URL is a folder on this machine or s3://bucket/prefix.\n"
     "  create   backs up the node, or its whole cluster at one moment, into a new folder inside "
     "URL\n"
-    "  run      does that on a schedule, and archives the log in between, until it is stopped\n"
+    "  run      does that on a schedule, and archives the WAL in between, until it is stopped\n"
     "  list     shows the backups, and the moments that each can restore\n"
     "  verify   reads every byte of one backup, or of all\n"
     "  prune    removes old backups, by --keep and --keep-last\n"

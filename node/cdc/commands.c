@@ -396,7 +396,7 @@ static const struct cmd_spec rows[] = {
     {.name = "CDC.PART", .run_conn = run_part, .arity = -4, ASKS(CMD_SKIP_MONITOR | CMD_SKIP_SLOWLOG), .preset = PRESET_ADMIN, .rights = NEEDS_CAPTURE, .complexity = "O(N), N the changes read, on a thread of its own",
      .summary = "Asks a member for its group's part in a change stream. Only nodes send it.", .syntax = "verb cursor number [argument [argument ...]]"},
     {.name = "CDC.SLOT", .arity = -2, .subs = slot_subs, .subs_count = COUNT_OF(slot_subs), OF_CDC, .complexity = "Depends on subcommand.", .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN,
-     .summary = "Container of commands about cursors that keep the log.", .syntax = ""},
+     .summary = "Container of commands about cursors that keep the WAL.", .syntax = ""},
     {.name = "CDC.APPLY", .run = run_apply, .arity = -5, .flags = CMD_WRITE | CMD_DENYOOM | CMD_ADMIN | CMD_NOSCRIPT, .keys = {1, 1, 1}, .spread = SPREAD_KEY,
      .key_flags = KEY_RW | KEY_UPDATE, OF_CDC, .complexity = "O(N), N the size of the change", .preset = PRESET_ADMIN, .proxy = VIA_SLOT, .rights = NEEDS_CAPTURE,
      .summary = "Repeats a captured change that no other command can express.", .syntax = "key kind change detail [detail ...]"},

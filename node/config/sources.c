@@ -171,7 +171,7 @@ static void print_help(void)
         "  moon --port 7000 --dir /var/lib/moon --shards 4\n"
         "  moon /etc/moon/moon.conf --appendfsync always\n"
         "  echo 'maxmemory 2gb' | moon -\n\n"
-        "--check-log reads the log of a stopped node, says what is damaged and what a repair would "
+        "--check-log reads the WAL of a stopped node, says what is damaged and what a repair would "
         "lose,\n"
         "and exits: 0 whole or repaired, 1 failed, 3 no log there, 5 in use, 10 "
         "damaged.\n\nDirectives and their built-in values:\n");

@@ -146,7 +146,7 @@ static void log_reload(struct call *c)
 
 // clang-format off
 static const struct cmd_spec subs[] = {
-    {.name = "LOADAOF", .run_conn = log_reload, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .preset = PRESET_ADMIN, .since = "1.0.0", .complexity = "O(N), N the length of the log", .summary = "Reloads all keys from the WAL.", .syntax = ""},
+    {.name = "LOADAOF", .run_conn = log_reload, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .preset = PRESET_ADMIN, .since = "1.0.0", .complexity = "O(N), N the length of the WAL", .summary = "Reloads all keys from the WAL.", .syntax = ""},
 };
 static const struct cmd_spec rows[] = {{.name = "DEBUG", .subs = subs, .subs_count = COUNT_OF(subs)}};
 // clang-format on

@@ -35,7 +35,7 @@
     X(KEEP_HALVES, "keep-halves", "recovery replays transactions that lack a part") \
     X(SAME_GENERATION, "same-generation", "a start after an unclean end goes on in its generation") \
     X(CHECKPOINT_UNSYNCED, "checkpoint-unsynced", "a checkpoint counts before it is on the disk") \
-    X(CUT_FORGOTTEN, "cut-forgotten", "a checkpoint does not note where the log goes on") \
+    X(CUT_FORGOTTEN, "cut-forgotten", "a checkpoint does not note where the WAL goes on") \
     X(WATCH_UNCHECKED, "watch-unchecked", "EXEC runs whatever became of the watched keys") \
     X(LAST_WAITER_FIRST, "last-waiter-first", "who came last to a key is served first") \
     X(CUT_LARGE, "cut-large", "the WAL refuses writes inside a transaction once 32 MiB wait for the disk") \

@@ -112,7 +112,7 @@ void fields_why_not_ready(struct bytes info, struct buf *reasons)
     } faults[] = {
         {"loading", "1", "the data is still being loaded"},
         {"aof_last_write_status", "err",
-         "writes are refused because the log cannot be written: check the disk"},
+         "writes are refused because the WAL cannot be written: check the disk"},
         {"master_sync_in_progress", "1", "this replica is receiving a full copy"},
         {"master_link_status", "down", "this replica has no link to its primary"},
         {"cluster_definitions", "pending",
