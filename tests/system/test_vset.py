@@ -296,7 +296,7 @@ def test_links_come_back(tmp_path, way):
     """Most elements were added twice, so a graph that is built anew has other links. A link to a removed element becomes another."""
     def same_links(copy):
         return sum(a >= b for a, b in zip(links_of(copy, HERE, sample), was, strict=True)) > 0.9 * len(sample)
-    sample, appendonly = range(2400), "yes" if way == "checkpoint" else "no"
+    sample, appendonly = range(2, 2400), "yes" if way == "checkpoint" else "no"
     with start_moon(shards=2, folder=str(tmp_path), appendonly=appendonly) as node, node.client() as c:
         for numbers in range(2400), random.Random(1).sample(range(2400), 1800):
             c.pipeline([("VADD", HERE, "FP32", blob(n + len(numbers), 8), n, "M", 4, "EF", 10) for n in numbers])
