@@ -84,17 +84,26 @@ static bool open_url(struct csv *f, struct gvalue url, bool may_read_files)
                                        : strerror(-f->fd));
 }
 
+/* Returns the number of bytes, or a negative errno. It is not inlined, because the query may
+ * change threads between two reads, and the compiler would keep the address of errno. */
+__attribute__((noinline)) static ssize_t read_cached(const struct csv *f)
+{
+    struct iovec to = {f->chunk, CHUNK_BYTES};
+    ssize_t got = preadv2(f->fd, &to, 1, f->offset, RWF_NOWAIT);
+    if (got < 0 && errno == EOPNOTSUPP) got = preadv(f->fd, &to, 1, f->offset);
+    return got < 0 ? -errno : got;
+}
+
 /* Returns false at the end of the file, and after an error. */
 static bool read_chunk(struct csv *f)
 {
-    struct iovec to = {f->chunk, CHUNK_BYTES};
     ssize_t got;
-    while ((got = preadv2(f->fd, &to, 1, f->offset, RWF_NOWAIT)) < 0 && errno == EAGAIN) {
+    while ((got = read_cached(f)) == -EAGAIN) {
         (void)posix_fadvise(f->fd, f->offset, READ_AHEAD_BYTES, POSIX_FADV_WILLNEED);
         if (!gctx_work(f->c, CHUNK_BYTES)) return false;
     }
-    if (got < 0 && errno == EOPNOTSUPP) got = preadv(f->fd, &to, 1, f->offset);
-    if (got < 0) return gctx_fail(f->c, "ERR LOAD CSV cannot read its file: %s", strerror(errno));
+    if (got < 0)
+        return gctx_fail(f->c, "ERR LOAD CSV cannot read its file: %s", strerror((int)-got));
     f->offset += got;
     f->at = 0;
     f->len = (size_t)got;
