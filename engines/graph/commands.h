@@ -14,7 +14,7 @@ struct graph_value {
     struct graph_txn *frozen; /* what a checkpoint or dump is saving */
     struct gslowlog *slowlog; /* NULL: empty */
 };
-/* Of the command's first key. NULL: the error was replied. */
+/* Returns the graph of the command's first key, or NULL after replying an error. */
 struct graph_value *graph__require(struct exec *x);
 
 cmd_run graph__run_query, graph__run_explain, graph__run_profile;

@@ -3,7 +3,7 @@
  *
  * Writers of a graph queue. One that cannot wait (in EXEC or a script) goes first, and the overtaken one begins again; so does
  * one whose key was deleted or replaced. A reader keeps its version whatever happens to the key, so its slices can run on
- * any shard's thread (engines/paced/errand.h). */
+ * any shard's thread (engines/paced/shared_job.h). */
 #include "engines/graph/job.h"
 
 #include "engines/graph/store/valid.h"
@@ -168,7 +168,7 @@ static void end_attempt(struct gjob *j)
 static void release(struct exec_job *deferred)
 {
     struct gjob *j = (struct gjob *)deferred;
-    errand_cancel(&j->errand);
+    shared_job_cancel(&j->shared);
     end_attempt(j);
     running_end(&j->running);
     if (j->past != NULL) gjob_drop_graph(j->engine, j->past);
@@ -304,7 +304,7 @@ static bool advance(struct exec *x, struct gjob *j, struct graph_value *v, bool 
     }
     if (j->state == GQUERY_PARSED) {
         begin_transaction(x, j, v);
-        if (budget_us > 0 && !j->writes && errands_are_wanted(x->shard)) budget_us = COSTLY_US;
+        if (budget_us > 0 && !j->writes && shared_jobs_are_wanted(x->shard)) budget_us = COSTLY_US;
         if (j->state == GQUERY_SUSPENDED && (first_run || exec_job_on_own_thread(&j->deferred)))
             j->state = gquery_step(j->query, budget_us);
     }
@@ -326,16 +326,16 @@ static struct graph *read_past(struct exec *x, int64_t at_ms)
     return g;
 }
 
-static bool step_errand(struct errand *e, uint32_t budget_us)
+static bool step_shared_job(struct shared_job *e, uint32_t budget_us)
 {
-    struct gjob *j = container_of(e, struct gjob, errand);
+    struct gjob *j = container_of(e, struct gjob, shared);
     j->state = gquery_step(j->query, budget_us);
     return j->state == GQUERY_SUSPENDED;
 }
 
-static void end_errand(struct errand *e)
+static void end_shared_job(struct shared_job *e)
 {
-    exec_job_wake(&container_of(e, struct gjob, errand)->deferred);
+    exec_job_wake(&container_of(e, struct gjob, shared)->deferred);
 }
 
 static void defer(struct exec *x, struct gjob *j)
@@ -345,8 +345,8 @@ static void defer(struct exec *x, struct gjob *j)
     exec_defer(x, &j->deferred);
     if (j->state == GQUERY_SUSPENDED && gquery_needs_only_version(j->query)) {
         move_to(j, NULL);
-        j->errand = (struct errand){.step = step_errand, .done = end_errand};
-        errand_begin(x->shard, &j->errand, true);
+        j->shared = (struct shared_job){.step = step_shared_job, .done = end_shared_job};
+        shared_job_begin(x->shard, &j->shared, true);
         return;
     }
     if (j->ring != ring) move_to(j, ring);
@@ -358,7 +358,7 @@ void gjob_run(struct exec *x, const struct gjob_request *request)
     struct gjob *j = (struct gjob *)exec_deferred(x);
     struct engine_value *value = NULL;
     bool first_run = j == NULL;
-    if (!first_run && errand_is_under_way(&j->errand)) {
+    if (!first_run && shared_job_is_running(&j->shared)) {
         exec_defer(x, &j->deferred);
         return;
     }
@@ -374,7 +374,7 @@ void gjob_run(struct exec *x, const struct gjob_request *request)
     } else if (advance(x, j, (struct graph_value *)value, first_run)) {
         answer(x, j, (struct graph_value *)value);
         if (first_run && gjob_elapsed_ns(j) > COSTLY_US * UINT64_C(1000))
-            errands_note_costly(x->shard);
+            shared_jobs_note_costly(x->shard);
         if (first_run) release(&j->deferred);
     } else {
         defer(x, j);

@@ -6,7 +6,7 @@
 #include "engines/graph/commands.h"
 #include "engines/graph/plan/query.h"
 #include "engines/graph/reply.h"
-#include "engines/paced/errand.h"
+#include "engines/paced/shared_job.h"
 #include "shard/exec/job.h"
 #include "shard/exec/running.h"
 
@@ -42,8 +42,8 @@ struct gjob_request {
 struct gjob {
     struct exec_job deferred; /* first */
     struct engine_link link, *ring;
-    struct errand
-        errand; /* While it is under way, the query, `state`, `out` and `rows` are another thread's. */
+    struct shared_job
+        shared; /* While it runs, the query, `state`, `out` and `rows` are another thread's. */
     struct engine_state *engine;
     struct gjob_request request;
     struct gquery *query;

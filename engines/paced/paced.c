@@ -5,8 +5,8 @@
 #include <stdatomic.h>
 
 #include "engines/engines.h"
-#include "engines/paced/errand.h"
 #include "engines/paced/fiber.h"
+#include "engines/paced/shared_job.h"
 #include "shard/base/assert.h"
 #include "shard/base/clock.h"
 
@@ -78,10 +78,10 @@ static bool answer(struct engine_state *e, struct engine_answer *a, uint32_t bud
 
 const struct engine paced_engine = {.name = "paced",
                                     .id = ENGINE_ID(paced),
-                                    .init = errands__init,
-                                    .open = errands__open,
-                                    .close = errands__close,
-                                    .work = errands__work,
+                                    .init = shared_jobs__init,
+                                    .open = shared_jobs__open,
+                                    .close = shared_jobs__close,
+                                    .work = shared_jobs__work,
                                     .answer = answer};
 
 static void join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)

@@ -32,7 +32,7 @@ void question_write(struct buf *out, enum question kind, uint8_t db, const struc
                     uint32_t argc);
 void question_read(struct asked *q, struct bytes question, struct arena *arena);
 
-/* Of a command, to be there when its parts are joined. */
+/* Copies the arguments of a command, so that they still exist when its parts are joined. */
 struct bytes *copy_args(const struct bytes *argv, uint32_t argc, struct arena *arena);
 struct bytes copy_bytes(struct bytes text, struct arena *arena);
 /* Asks what FT.INFO asks: an error if there is no such index. */

@@ -117,7 +117,7 @@ float embedding_dot(const struct vset_shape *shape, const void *a, const void *b
     return shape->quant == QUANT_INT8 ? dot_int8(a, b, shape->dim) : dot_bin(a, b, shape->dim);
 }
 
-/* Of two unit vectors. Near 1, a cosine in floats has lost what tells near copies apart. */
+/* Takes two unit vectors. Near 1, a cosine in floats has lost what tells near copies apart. */
 static float half_square_apart(const float *a, const float *b, uint32_t dim)
 {
     float sum = 0;

@@ -28,7 +28,7 @@ struct embedding {
 };
 
 uint32_t embedding_bytes(const struct vset_shape *shape);
-/* Of shape->dim numbers, or of shape->input_dim, which are projected. False: not finite, or too long for a float. */
+/* Takes shape->dim numbers, or shape->input_dim that are projected. False: not finite, or too long for a float. */
 MUST_CHECK bool embedding_make(const struct vset_shape *shape, const float *numbers, bool project,
                                struct arena *arena, struct embedding *out);
 /* Could embedding_make() have made these bytes? They need not be aligned. */

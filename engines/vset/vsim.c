@@ -3,7 +3,7 @@
  * A VSIM that takes long becomes a job (shard/exec/job.h) and goes on in slices. So does any VSIM while others queue up on its
  * shard, and another thread may then walk the graph for it. A job starts again if its key gets another set, or if one of the
  * elements that it would reply has changed. */
-#include "engines/paced/errand.h"
+#include "engines/paced/shared_job.h"
 #include "engines/search/query/trace.h"
 #include "engines/vset/commands.h"
 #include "engines/vset/similar.h"
@@ -24,7 +24,7 @@ struct vsim {
 
 struct vsim_job {
     struct exec_job deferred; /* first */
-    struct errand errand;
+    struct shared_job shared;
     struct vset_reader reader;
     struct arena arena;
     struct vsim vsim;
@@ -158,7 +158,7 @@ static void reply_trace(struct exec *x, struct vset *s, const struct vset_query 
 
 static void end_attempt(struct vsim_job *j)
 {
-    errand_cancel(&j->errand);
+    shared_job_cancel(&j->shared);
     vset_search_end(&j->search);
     arena_free(&j->arena);
     arena_init(&j->arena);
@@ -181,20 +181,20 @@ static void on_set_freed(struct vset_reader *r)
     exec_job_wake(&j->deferred);
 }
 
-static bool walk_anywhere(struct errand *e, uint32_t budget_us)
+static bool walk_anywhere(struct shared_job *e, uint32_t budget_us)
 {
-    return vector_plan_step_detached(container_of(e, struct vsim_job, errand)->search.plan,
+    return vector_plan_step_detached(container_of(e, struct vsim_job, shared)->search.plan,
                                      budget_us);
 }
 
-static bool search_at_home(struct errand *e, uint32_t budget_us)
+static bool search_at_home(struct shared_job *e, uint32_t budget_us)
 {
-    return vset_search_step(&container_of(e, struct vsim_job, errand)->search, budget_us);
+    return vset_search_step(&container_of(e, struct vsim_job, shared)->search, budget_us);
 }
 
-static void on_errand_done(struct errand *e)
+static void on_shared_job_done(struct shared_job *e)
 {
-    exec_job_wake(&container_of(e, struct vsim_job, errand)->deferred);
+    exec_job_wake(&container_of(e, struct vsim_job, shared)->deferred);
 }
 
 static void defer(struct exec *x, struct vsim_job *j, bool walks)
@@ -205,9 +205,9 @@ static void defer(struct exec *x, struct vsim_job *j, bool walks)
         if (s->readers != NULL) s->readers->link = &j->reader.next;
         s->readers = &j->reader;
     }
-    j->errand =
-        (struct errand){.step = walks ? walk_anywhere : search_at_home, .done = on_errand_done};
-    errand_begin(x->shard, &j->errand, walks);
+    j->shared = (struct shared_job){.step = walks ? walk_anywhere : search_at_home,
+                                    .done = on_shared_job_done};
+    shared_job_begin(x->shard, &j->shared, walks);
     exec_defer(x, &j->deferred);
 }
 
@@ -235,7 +235,7 @@ static bool search_some(struct exec *x, struct vsim_job *j, bool begins)
 {
     bool may_defer = exec_may_defer(x) && j->attempts < ATTEMPTS_MAX;
     bool walks = begins && j->search.stage == SEARCH_ASKS;
-    if (walks && may_defer && errands_are_wanted(x->shard) && vset_search_detach(&j->search)) {
+    if (walks && may_defer && shared_jobs_are_wanted(x->shard) && vset_search_detach(&j->search)) {
         defer(x, j, true);
         return false;
     }
@@ -245,7 +245,7 @@ static bool search_some(struct exec *x, struct vsim_job *j, bool begins)
         defer(x, j, false);
         return false;
     }
-    if (walks) errands_note_costly(x->shard);
+    if (walks) shared_jobs_note_costly(x->shard);
     return true;
 }
 
@@ -253,7 +253,7 @@ static bool search_some(struct exec *x, struct vsim_job *j, bool begins)
 static bool advance(struct exec *x, struct vsim_job *j, struct vset *s)
 {
     bool begins = s == NULL || s != j->search.set;
-    if (!begins && errand_is_under_way(&j->errand)) {
+    if (!begins && shared_job_is_running(&j->shared)) {
         exec_defer(x, &j->deferred);
         return false;
     }

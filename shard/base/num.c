@@ -143,8 +143,9 @@ static bool parse_short_decimal(struct bytes text, double *out)
     return true;
 }
 
-/* strtod on a copy, because it wants a NUL. */
-static bool parse_by_strtod(struct bytes text, char *copy, double *out)
+/* Calls strtod on a copy, because it wants a NUL. This is not inlined, because a graph query may
+ * change threads between two calls, and the compiler would keep the address of errno. */
+__attribute__((noinline)) static bool parse_by_strtod(struct bytes text, char *copy, double *out)
 {
     memcpy(copy, text.data, text.len);
     copy[text.len] = '\0';

@@ -44,7 +44,7 @@ static struct gvalue read_list(struct reader *r, int closer, uint32_t depth)
     return close_container(r, gv_list(items.at, items.count));
 }
 
-/* Of equal keys the last value counts. Returns the new count. */
+/* If a key repeats, its last value counts. Returns the new count. */
 static uint32_t drop_duplicates(struct compiler *cc, struct gv_entry *entries, uint32_t count)
 {
     struct symbols seen = {0};

@@ -49,7 +49,8 @@ static bool refuse(struct csv *f, const char *what)
 
 /* ---- Reading the file. */
 
-static int open_beneath(const char *folder, const char *name)
+/* This is not inlined, for the same reason as read_cached() below. */
+__attribute__((noinline)) static int open_beneath(const char *folder, const char *name)
 {
     /* O_NONBLOCK keeps a FIFO from blocking the shard before it is refused. */
     struct open_how how = {.flags = O_RDONLY | O_CLOEXEC | O_NONBLOCK, .resolve = RESOLVE_BENEATH};

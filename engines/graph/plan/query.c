@@ -33,7 +33,7 @@ struct gquery {
     struct run run;
     enum gquery_state state;
     bool was_cached;
-    bool under_way;                  /* it has frames on its stack */
+    bool running;                    /* it has frames on its stack */
     uint64_t started, slice_started; /* clock_ticks() */
     uint32_t budget_us;
 };
@@ -145,14 +145,14 @@ static void run_to_end(struct gquery *q)
 static void fiber_main(void *arg)
 {
     for (struct gquery *q = arg;;) {
-        q->under_way = true;
+        q->running = true;
         run_to_end(q);
         q->run.profile = NULL;
         q->options.timeout_ms = 0; /* the work is done */
         q->options.is_killed = NULL;
         pool_release(&q->c, &q->run.pool);
         pool_release(&q->c, &q->c.scratch);
-        q->under_way = false;
+        q->running = false;
         suspend(q, q->c.failed ? GQUERY_FAILED : GQUERY_DONE);
     }
 }
@@ -208,7 +208,7 @@ static void destroy(struct gquery *q)
 
 void gquery_free(struct gquery *q)
 {
-    while (q->under_way) {
+    while (q->running) {
         gctx_fail(&q->c, "The query was cancelled");
         gquery_step(q, 0);
     }

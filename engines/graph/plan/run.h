@@ -122,7 +122,7 @@ enum truth eval_truth(struct run *r, const struct expr *e);
 bool eval_typed(struct run *r, const struct expr *e, enum gv_type type, struct gvalue *out);
 /* Into the scratch pool. */
 struct gvalue *eval_all(struct run *r, struct exprs exprs);
-/* Of SKIP or LIMIT; 0 for NULL. */
+/* Evaluates the count of SKIP or LIMIT, which is 0 if e is NULL. */
 bool eval_count(struct run *r, const struct expr *e, uint64_t *out);
 bool run_mismatch(struct run *r, const char *expected, struct gvalue found);
 

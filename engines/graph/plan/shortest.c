@@ -73,7 +73,7 @@ static bool emit_reached(struct run *r, const struct op *op, struct gvalue node)
     return run_emit(r, op);
 }
 
-/* The length of a trail that leads back to the start: out by one relationship, and home without that one. Of the shortest one, or
+/* The length of a trail that leads back to the start: out by one relationship, and home without that one. It is that of the shortest one, or
  * of `any`. 0: there is none. */
 static uint32_t cycle_length(struct run *r, const struct traversal *t, bool any)
 {

@@ -9,7 +9,7 @@ static bool add_name(struct run *r, const struct name *name, uint32_t *id_out)
     return *id_out != GRAPH_NONE || graph_name_add(r->c, name->kind, name->symbol->text, id_out);
 }
 
-/* Of an element to create, without the nulls. NULL after an error. */
+/* Evaluates the properties of a new element, leaving out nulls. Returns NULL after an error. */
 static struct graph_property *eval_properties(struct run *r, const struct expr *e, bool merging,
                                               uint32_t *count_out)
 {

@@ -119,7 +119,7 @@ static bool narrow(struct fulltext *f, const struct node *n, struct gidset *set)
     return !f->c->failed;
 }
 
-/* Of the parts from `first` up to `end`. */
+/* Intersects the parts from `first` up to `end`. */
 static bool find_intersection(struct fulltext *f, const struct node *first, const struct node *end,
                               struct gidset *out)
 {

@@ -10,7 +10,7 @@ struct gderived *gderived_new(struct gctx *c, const struct graph_index *index);
 /* The entity got, lost or changed the indexed property or the label, or was there when the index was made. Called at the
  * write, which may yet be rolled back: it only notes the id. Never suspends. */
 void gderived_changed(struct gderived *d, uint32_t id);
-/* Background work on noted ids. c->txn reads the newest version and no writer is under way; readers may be suspended.
+/* Background work on noted ids. c->txn reads the newest version and no writer is running; readers may be suspended.
  * True: call again. */
 bool gderived_work(struct gderived *d, struct gctx *c, uint32_t budget_us);
 size_t gderived_bytes(const struct gderived *d);

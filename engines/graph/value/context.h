@@ -27,7 +27,7 @@ struct gctx {
     int64_t now_us;            /* wall clock at the start of the statement */
     uint64_t random;           /* state of rand() */
     struct work_memory memory; /* its owner releases it */
-    /* Of `bytes`, those of uncommitted pages of the graph, and how many of them the budget counts as work. */
+    /* The part of `bytes` in the graph's uncommitted pages, and how much of that the budget counts as work. */
     size_t fresh_bytes, fresh_counted;
     struct { /* VALID_AT: store/valid.h */
         int64_t at_ms;

@@ -33,7 +33,7 @@ static double float_arithmetic(enum gv_operator op, double a, double b)
     return fmod(a, b);
 }
 
-/* Of two strings or two lists. */
+/* Concatenates two strings or two lists. */
 static bool concatenate(struct gctx *c, struct gvalue a, struct gvalue b, struct gvalue *out)
 {
     size_t size = a.type == GV_LIST ? sizeof(struct gvalue) : 1;

@@ -101,7 +101,7 @@ struct duration duration_negated(struct duration d);
 int duration_order(struct duration a, struct duration b);
 bool duration_scale(struct gctx *c, struct duration d, struct gvalue number, bool divide,
                     struct gvalue *out);
-/* Of {days: 1.5, …}. A unit may occur more than once. */
+/* Makes a duration from a map such as {days: 1.5}. A unit may occur more than once. */
 bool duration_from_map(struct gctx *c, struct gvalue map, struct gvalue *out);
 bool duration_field(struct gctx *c, struct duration d, struct bytes name, struct gvalue *out);
 

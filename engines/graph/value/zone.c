@@ -80,7 +80,7 @@ static bool read_rule(struct zone *z, char *at)
     return read_change(&at, &z->start) && read_change(&at, &z->end);
 }
 
-/* Of a header and the data behind it. */
+/* Returns the size of a header and the data behind it. */
 static size_t block_bytes(const uint8_t *header, size_t time_bytes)
 {
     const size_t sizes[] = {1, 1, time_bytes + 4, time_bytes + 1, TYPE_BYTES, 1};

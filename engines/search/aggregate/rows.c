@@ -69,7 +69,7 @@ static int by_keys(const void *a, const void *b, void *step)
     return order != 0 ? order : (x->place > y->place) - (x->place < y->place);
 }
 
-/* Of many rows few may be wanted: whenever twice as many are gathered the better half stays, and bars the worse ones to come. */
+/* Keeps the first s->count rows. Whenever it has gathered twice as many, it drops the worse half. */
 void rows_sort(struct rows *rows, const struct step *s)
 {
     uint64_t room = 2 * (uint64_t)s->count + 64;

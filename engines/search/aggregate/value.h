@@ -29,7 +29,7 @@ static inline bool value_is_null(const struct value *v)
 {
     return v->kind == VALUE_NULL;
 }
-/* Of a list its first item. tmp: for numbers. */
+/* Returns the first item if v is a list. A number is formatted into tmp. */
 struct bytes value_as_text(const struct value *v, char tmp[VALUE_TEXT_MAX]);
 MUST_CHECK bool value_as_number(const struct value *v, double *out);
 bool value_is_true(const struct value *v);

@@ -333,7 +333,7 @@ static bool read_names(struct definition *d, struct args *a, struct buf *why, bo
     return true;
 }
 
-/* Of others that are in use: better refused than without effect. */
+/* These options of RediSearch are refused, because ignoring them would change results. */
 static const char *const unsupported[] = {"LANGUAGE_FIELD", "TEMPORARY"};
 
 static bool read_temporal(struct definition *d, struct args *a, struct buf *why)

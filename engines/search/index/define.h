@@ -42,7 +42,7 @@ struct definition {
     uint64_t version; /* of the catalog that brought it */
     uint8_t db;
     struct bytes name;
-    /* Of its name. The index of a workspace covers only keys in it, and queries and hits name them without that prefix. */
+    /* The scope of its name. The index of a workspace covers only keys in it, and queries and hits name them without that prefix. */
     struct bytes scope;
     struct args options; /* as given, from behind the name on */
     struct args prefixes, stop_words;

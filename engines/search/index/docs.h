@@ -44,14 +44,14 @@ struct doc *docs_add(struct docs *d, const struct db_key *key);
 void docs_remove(struct docs *d, struct doc *doc);
 void docs_renumber(struct docs *d, struct doc *doc);
 void docs_set_expire(struct docs *d, struct doc *doc, int64_t expire_ms);
-/* Who has this number now, and who had it first. NULL: nobody. */
+/* These return the document that has this number now, or that had it first, or NULL. */
 struct doc *docs_at(const struct docs *d, uint32_t number);
 struct doc *docs_by_first(const struct docs *d, uint32_t first);
 /* Bits of a window; NULL: none. */
 const uint64_t *docs_live(const struct docs *d, uint32_t base);
 /* Clears the bits of a window's documents that are gone or have expired. */
 void docs_keep_alive(struct docs *d, uint32_t base, int64_t now_ms, uint64_t *bits);
-/* Of the 64 documents from `number` on, those whose first number was another one. */
+/* Returns a bit for each of the 64 documents from `number` on that has been renumbered. */
 uint64_t docs_moved(const struct docs *d, uint32_t number);
 void docs_prefetch(const struct docs *d, uint32_t number, uint64_t bits); /* some of these 64 */
 bool docs_may_have_expired(const struct docs *d, int64_t now_ms);

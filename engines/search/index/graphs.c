@@ -105,7 +105,7 @@ struct waiting_graph {
     uint8_t db;
     struct buf index, field, records;
     struct piece last;
-    uint64_t vectors; /* Of its field, at this time: */
+    uint64_t vectors; /* The field's number of vectors at change_ms. */
     int64_t change_ms;
 };
 
@@ -280,7 +280,7 @@ static struct waiting_graph *waiting_for(const struct engine_state *e,
     return waiting = w;
 }
 
-/* Of several graphs of one field, as version 1 has them, the first one is taken. */
+/* Format version 1 has several graphs for one field, and only the first is used. */
 void graphs_apply(struct engine_state *e, const struct engine_record *u)
 {
     struct piece piece;

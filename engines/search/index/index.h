@@ -67,7 +67,7 @@ struct index {
     /* Vectors that were made of JSON. A search holds two at a time, so they take turns. */
     struct arena vectors[2];
     uint32_t vectors_made;
-    struct reading *readings; /* under way: it stays for them when it is dropped */
+    struct reading *readings; /* Running queries. A dropped index is freed after the last. */
     const struct view *view;  /* that it belongs to (past.h); NULL: it shows the present */
     /* It is in the engine's list of indexes that may have work to do. */
     bool is_busy;
@@ -126,7 +126,7 @@ double index_score(const struct index *ix, const struct doc *doc);
 struct bytes index_vector(void *store, uint32_t first);
 struct bytes index_vector_at(const union store *s, uint32_t first, uint32_t which);
 
-/* Of a query's places, too: "longitude,latitude" or with a space. */
+/* Reads a location of a document or a query: "longitude,latitude", or the same with a space. */
 MUST_CHECK bool read_place(struct bytes text, double *longitude, double *latitude);
 
 #endif

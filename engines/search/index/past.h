@@ -13,7 +13,7 @@ void past_release(struct view *v);
 struct record *past_hash(struct engine_state *e, const struct index *live, const struct db_key *key,
                          int64_t at_ms, struct buf *why);
 
-/* Of any index, live or a view's: the hash of a document, and the time by which documents have expired. */
+/* These return a document's record and the time by which expiry is judged, for a live index or a view. */
 const struct record *index_hash(const struct engine_host *host, const struct index *ix,
                                 const struct doc *doc);
 int64_t index_time_ms(const struct engine_host *host, const struct index *ix);

@@ -226,7 +226,7 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     f->awaited =
         (struct awaited){.ix = f->ix, .take = on_match, .reads = reads_documents, .ctx = f};
     match_set_timeout(f->match, w->find.timeout_ms);
-    /* Of the nearest all are needed: those of other shards may be nearer. */
+    /* A KNN keeps all k hits whatever the page, because other shards may have nearer ones. */
     struct order order = f->sorting.order;
     uint32_t keep = w->find.offset + w->find.count;
     if (w->query.knn.k > 0) {

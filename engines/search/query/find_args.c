@@ -365,7 +365,7 @@ static void set_exact(struct node *n)
     }
 }
 
-/* Who wants no `run` has nothing against `running`. */
+/* A negated word is not stemmed: `-run` does not exclude `running`. */
 static void set_exact_in_nots(struct node *n)
 {
     for (; n != NULL; n = n->next) {

@@ -94,7 +94,7 @@ static void write_next_value(const struct engine_state *e, struct lookup *l, con
     struct bytes one,
         all = l->kind != NO_FIELD ? document_field(f, r, &l->arena) : bytes_view(NULL, 0);
     struct buf value = {.tag = MEM_EXEC};
-    /* Of several vectors the first counts. Several tags are joined as a hash would have them. */
+    /* Only the first of several vectors counts. Several tags are joined as a hash would have them. */
     while (document_next(f, &all, &one) && (value.len == 0 || f->kind == FIELD_TAG)) {
         if (value.len > 0) buf_add_byte(&value, (uint8_t)f->separator);
         buf_add_bytes(&value, one);

@@ -490,7 +490,7 @@ static void filter_keys(const struct match *m, struct doc_window *w)
         }
 }
 
-/* Who matches in the window at hand, before anybody is told. */
+/* Finds the matches of the current window, without reporting any. */
 static void find_in_window(struct match *m, int64_t now_ms)
 {
     struct reading *r = &m->reading;
@@ -804,7 +804,7 @@ static struct buf **new_bufs(uint32_t count, struct arena *arena)
     return each;
 }
 
-/* Of the word c->at; true: more to do. */
+/* Counts the word c->at. Returns true if there is more to do. */
 static bool count_word(const struct index *ix, const struct query *q, struct match_counts *c)
 {
     const struct node *n = word_at(q->root, c->at);

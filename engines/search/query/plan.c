@@ -170,7 +170,7 @@ struct planning {
     struct query query;
     uint32_t next; /* The VECTOR_RANGE to walk for; behind them comes the KNN. */
     struct vectors *vectors;
-    struct vector_plan *walks; /* NULL: none is under way. */
+    struct vector_plan *walks; /* NULL if no walk is running. */
 };
 
 static bool read_query(struct planning *j, struct asked *q)

@@ -50,7 +50,7 @@ struct node {
     bool has_slop, in_order;
     uint32_t yield;  /* score_as is the yield-th name of a distance, from 1 on */
     uint32_t number; /* WORD, NEAR: which one of its kind it is, from 0 on */
-    /* Of whoever runs the query (match.c): */
+    /* The remaining fields belong to match.c, which runs the query. */
     struct part *part;
     struct near *near;
     struct docset *docs;
@@ -85,7 +85,7 @@ enum query_syntax {
  * reply says it. */
 MUST_CHECK bool query_read(struct query *q, struct bytes text, enum query_syntax syntax,
                            struct args params, struct arena *arena, struct buf *why);
-/* Of a distance, in meters. */
+/* Looks up a unit of distance, and gives its length in meters. */
 MUST_CHECK bool query_unit(struct bytes name, double *meters);
 
 /* Writes a name or a tag so that a query reads it as it is. */

@@ -58,7 +58,7 @@ static bool find(const struct record *r, struct bytes key, struct bytes *member_
     return zset_iter_next(&it, tmp, member_out, &score) && begins_with(*member_out, key);
 }
 
-/* Of the first member, which speaks for all. */
+/* Checks only the first member, because all have the same form. */
 static bool has_suggestions(struct exec *x, const struct record *r)
 {
     struct zset_iter it;

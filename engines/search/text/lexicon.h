@@ -1,5 +1,5 @@
-/* engines/search/text/lexicon.h: words in order, packed, so that a pattern can look at all of them quickly. Of each it holds
- * the bytes and a pointer that is its owner's. */
+/* engines/search/text/lexicon.h: words in order, packed, so that a pattern can look at all of them quickly. It holds each
+ * word's bytes, and a pointer for the caller's use. */
 #ifndef MOON_SEARCH_LEXICON_H
 #define MOON_SEARCH_LEXICON_H
 

@@ -273,7 +273,7 @@ static bool has(const struct picks *picks, const struct term *term)
     return false;
 }
 
-/* Of a stem all words are read, for their places. */
+/* A stem has no positions, so all of its words are read. */
 static void slot_open(struct slot *s, const struct text *t, const struct picks *picks,
                       uint64_t fields, struct counts *counts)
 {

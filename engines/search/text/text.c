@@ -161,7 +161,7 @@ static void add_place(struct text *t, struct entry *e, uint32_t field, uint32_t 
     e->last = o->places_count;
 }
 
-/* Words are looked up a few at a time, so that what they touch in memory is under way together. */
+/* Words are looked up a few at a time, so that their cache misses overlap. */
 struct batch {
     uint32_t count;
     uint32_t at[BATCH_WORDS + 1]; /* where each begins in `text` */

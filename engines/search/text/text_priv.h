@@ -95,7 +95,7 @@ void text__set_language(struct text *t, const char *language);
 struct term *text__sound(struct text *t, struct bytes word, bool makes);
 /* The stem of any word, without accents; valid until the next call. */
 struct bytes text__stem(const struct text *t, struct bytes word);
-/* Of a term that no document has. A stem goes with its last word. */
+/* Frees a term that no document has. A stem is freed with its last word. */
 void text__forget(struct text *t, struct term *term);
 bool text__free_terms(struct text *t, uint32_t max); /* true: there are more */
 struct bytes text__key_of(const void *term);

@@ -45,7 +45,7 @@ void text_fold(struct bytes raw, struct buf *out);
 /* Append it in upper or lower case, and in the lower case by which tags are found and texts sorted. Bytes that are no UTF-8 stay. */
 void text_change_case(struct bytes raw, bool upper, struct buf *out);
 void text_fold_case(struct bytes raw, struct buf *out);
-/* Of a folded word, in out[WORD_BYTES_MAX] or the word itself. `letters` keep theirs. */
+/* Takes a folded word, and returns it or a text in out[WORD_BYTES_MAX]. `letters` keep their accents. */
 struct bytes word_without_accents(struct bytes word, const char *letters, uint8_t *out);
 
 /* phonetic.c: how a folded word sounds, in up to PHONETIC_MAX bytes; 0: it is too short, or has no Latin letters. */

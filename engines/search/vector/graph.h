@@ -13,7 +13,7 @@
 #define STRAYS_MAX 64u
 #define RECENT_MAX 256u
 
-/* Who was looked at in one walk. */
+/* The nodes that one walk has visited. */
 struct seen {
     uint64_t *bits;
     uint32_t words;
@@ -61,7 +61,7 @@ struct insert {
 
 /* The recall of some searches for stored vectors: sample.c. */
 struct sample {
-    struct vector_plan *plan; /* Of the query at hand; NULL: none. */
+    struct vector_plan *plan; /* The current query's plan, or NULL. */
     uint32_t asked;           /* queries so far */
     uint32_t node;            /* whose vector is the query */
     uint32_t at;              /* The next node to compare with it. */
@@ -91,7 +91,7 @@ struct graph {
     /* Nodes linked or removed since it was last seen that all can be reached. */
     _Atomic uint32_t unproven;
     _Atomic uint64_t changes; /* documents put and removed */
-    /* The walks and insertions under way, by the parity of the epoch in which they began. */
+    /* The running walks and insertions, by the parity of the epoch in which they began. */
     _Atomic uint32_t epoch, readers[2];
     _Atomic uint32_t
         awaits;    /* One more than the seat that waits for the last epoch's readers, or 0. */
@@ -195,7 +195,7 @@ struct vector_plan {
     pthread_mutex_t lock;
     struct nearest best; /* The distances that the members have found, under that lock. */
     struct {
-        uint64_t departures; /* Of that member, when the walk began. */
+        uint64_t departures; /* That member's count when the walk began. */
         struct buf candidates;
     } of[];
 };
@@ -278,7 +278,7 @@ void restore_free(struct graph *g);
 /* ---- sample.c */
 
 bool sample_wanted(const struct vectors *v);
-/* Some µs of it, with the upkeep held. True: a query is under way, and no repair may begin. */
+/* Some µs of it, with the upkeep held. True: a query is running, and no repair may begin. */
 bool sample_step(struct vectors *v);
 void sample_stop(struct vectors *v);
 
@@ -338,7 +338,7 @@ HOT_INLINE node_link *links_of(const struct vectors *v, struct node *n, uint32_t
     *count_out = upper[0];
     return upper + 1;
 }
-/* Who changes a node's links holds its lock, and that of no other node. */
+/* A thread that changes a node's links holds its lock, and no other node's. */
 void node_lock(const struct node *n);
 void node_unlock(const struct node *n);
 uint32_t links_read(const struct vectors *v, struct node *n, uint32_t level, uint32_t *out);
@@ -350,7 +350,7 @@ bool links_add(struct vectors *v, struct node *n, uint32_t level, uint32_t id);
 
 /* A node as probe; `room` is one of v->probes. */
 struct probe graph_probe(const struct vectors *v, uint32_t node, uint32_t room);
-/* Of the nodes in keys (near_key by distance to one node, the nearest first), appends to the `count` in `links` those that are
+/* `keys` are nodes by their distance to one node, the nearest first. Appends to the `count` in `links` those that are
  * nearer to it than to any already there, until there are `most`. Returns how many there are. */
 uint32_t graph_choose(struct vectors *v, const uint64_t *keys, uint32_t keys_count, uint32_t *links,
                       uint32_t count, uint32_t most);

@@ -6,7 +6,7 @@
 #include "engines/search/vector/codec.h"
 #include "engines/search/vector/store.h"
 
-/* Of the numbers of two vectors. */
+/* Sums over the components of two vectors. */
 struct sums {
     double first;  /* products, or the squares of differences */
     double square; /* of the second vector, beside products */
@@ -28,7 +28,7 @@ struct kernels {
 };
 
 extern const struct kernels kernels_plain, kernels_neon;
-/* Of kernels_plain, for levels that have nothing better. */
+/* These portable kernels serve the CPU levels that have no faster ones. */
 float plain_floats(const float *a, const float *b, uint32_t count, bool apart);
 void plain_rotate(const struct codec *c, float *x);
 void plain_sums(const double *a, const float *b, uint32_t count, bool apart, struct sums *out);

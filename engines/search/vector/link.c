@@ -1,6 +1,6 @@
 /* engines/search/vector/link.c: who links to whom.
  *
- * Who is linked is chosen by distances between codes, on both sides of each comparison: a vector and a code differ from two codes
+ * Neighbours are chosen by distances between codes, on both sides of each comparison: a vector and a code differ from two codes
  * by the error of rounding, and among near-equal vectors that error alone would decide. Equal distance is not nearer: else
  * thousands of equal vectors would link to each other only, and nobody would find out of them. */
 #include "engines/search/vector/graph.h"
@@ -188,7 +188,7 @@ static uint32_t known_with(const struct vectors *v, uint32_t id, uint32_t to)
     return store_node(&v->store, id)->known + (uint32_t)(id == to);
 }
 
-/* Of the nodes in keys, those that nobody would link to any more stay, in place of the farthest if there is no room. `to` is new,
+/* Keeps the nodes in keys that would lose their last incoming link, in place of the farthest if there is no room. `to` is new,
  * and others will link to it. */
 static uint32_t keep_unknown(struct vectors *v, const uint64_t *keys, uint32_t keys_count,
                              uint32_t to, uint32_t *links, uint32_t count)

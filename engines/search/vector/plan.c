@@ -1,7 +1,7 @@
 /* engines/search/vector/plan.c: the part of a search that is done once for all members: reading the query, and walking the graph.
  * It runs on the thread of any one member, and reads only codes and links.
  *
- * Who is looked at, by how many may be found (measured with 50,000 vectors of 384 numbers, 4 bits):
+ * The strategy depends on how many vectors pass the filter (measured with 50,000 vectors of 384 numbers, 4 bits):
  *   few                    all of them, one by one: exact, and no slower
  *   under a sixth of all   the graph, hopping over the others
  *   more                   the graph, walking through the others

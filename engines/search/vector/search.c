@@ -25,7 +25,7 @@ struct vector_search {
     struct vector_plan *plan; /* The query's, or its own. */
     struct vector_filter filter;
     struct probe probe;
-    float *room;             /* Of its probe; NULL: that is the plan's. */
+    float *room;             /* The probe's memory, or NULL if the plan's probe is used. */
     bool is_centred;         /* as the vectors were when the probe was made */
     enum stage stage, after; /* after: what follows MEASURE */
     bool ranged;

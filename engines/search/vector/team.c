@@ -10,8 +10,8 @@
 
 #define LINKS_MAX 1024u /* m; more finds no more */
 #define FEW 2000u       /* take as long, looked at one by one, as a walk through the graph */
-/* Two vectors are blurred if 1 - cosine is below so many times what a code loses. Who chooses codes of less than 4 bits wants the
- * memory, and gets floats no sooner. */
+/* Two vectors are blurred if 1 - cosine is below so many times what a code loses. Codes of less than 4 bits are chosen to save
+ * memory, so they get floats no sooner. */
 #define BLUR_LOSSES 4.0f
 #define LOSS_MAX 0.01f
 #define QUERY_LOSS 0.0003f

@@ -43,7 +43,7 @@ bool vector_plan_step(struct vectors *v, struct vector_plan *plan,
 /* Gives up the walk if it has not ended. Until it ends or is given up, the member must not be freed. */
 void vector_plan_stop(struct vectors *v, struct vector_plan *plan);
 /* Lets any one thread go on with the walk while the member works on. The member must not be freed until the walk has ended or is
- * given up. Returns false if there is no walk under way. */
+ * given up. Returns false if no walk is running. */
 bool vector_plan_detach(const struct vectors *v, struct vector_plan *plan);
 bool vector_plan_step_detached(struct vector_plan *plan, uint32_t budget_us);
 void vector_plan_stop_detached(struct vector_plan *plan);

@@ -82,7 +82,7 @@ HOT_INLINE float wide_floats(const float *a, const float *b, uint32_t count, boo
 
 /* ---- exact sums, in four lanes */
 
-/* Of a with b, floats that need not be aligned. apart: the squares of what lies between them; else products, and b's squares. */
+/* Sums the squared differences if `apart`, and otherwise the products and b's squares. b need not be aligned. */
 HOT_INLINE void wide_sums(const double *a, const float *b, uint32_t count, bool apart,
                           struct sums *out)
 {

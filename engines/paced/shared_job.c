@@ -1,7 +1,7 @@
-/* engines/paced/errand.c: one list of errands for the process. Every shard takes slices from it between its commands: of its own
- * errands, and of shared ones once it has been woken to help. An errand stays with the shard that ran its first slice, whose cache
- * has its data. */
-#include "engines/paced/errand.h"
+/* engines/paced/shared_job.c: one list of shared jobs for the process. Between its commands, every
+ * shard runs slices of its own jobs, and of those that may move once it has been woken to help. A
+ * job stays with the shard that ran its first slice, whose cache has its data. */
+#include "engines/paced/shared_job.h"
 
 #include <pthread.h>
 
@@ -11,48 +11,48 @@
 
 /* A costly read that begins so soon after another one has waited for it. */
 #define BACK_TO_BACK_NS 20000u
-/* An errand runs without interruption for so many slices. After that, it takes turns. */
+/* A shared job runs without interruption for so many slices. After that, it takes turns. */
 #define FIRST_SLICES 40u
 
 struct engine_state {
     struct engine_state *next;
     struct engine_host *host;
     const struct shard *shard;
-    bool helps;         /* It will look at the list again. This and `next` are under the lock. */
-    uint32_t under_way; /* Errands that are at home here. */
-    uint32_t shared;    /* Those of them that are shared. */
+    bool helps;       /* It will look at the list again. This and `next` are under the lock. */
+    uint32_t running; /* Shared jobs that are at home here. */
+    uint32_t shared;  /* Those of them that may move. */
     uint64_t costly_end_ticks;
 };
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-static struct engine_link errands = {&errands, &errands};
+static struct engine_link jobs = {&jobs, &jobs};
 static struct engine_state *states; /* By the index of their shard. */
 static uint32_t cpus;
 
 /* ---- the list; its lock is held */
 
-static struct errand *errand_at(struct engine_link *link)
+static struct shared_job *shared_job_at(struct engine_link *link)
 {
-    return container_of(link, struct errand, link);
+    return container_of(link, struct shared_job, link);
 }
 
-static void append(struct errand *e)
+static void append(struct shared_job *e)
 {
-    e->link = (struct engine_link){.next = &errands, .prev = errands.prev};
-    e->link.prev->next = errands.prev = &e->link;
+    e->link = (struct engine_link){.next = &jobs, .prev = jobs.prev};
+    e->link.prev->next = jobs.prev = &e->link;
 }
 
-static void unlink_errand(struct errand *e)
+static void unlink_shared_job(struct shared_job *e)
 {
     e->link.next->prev = e->link.prev;
     e->link.prev->next = e->link.next;
 }
 
-static void end(struct errand *e)
+static void end(struct shared_job *e)
 {
-    unlink_errand(e);
-    e->home->under_way--;
-    e->home->shared -= e->is_shared;
+    unlink_shared_job(e);
+    e->home->running--;
+    e->home->shared -= e->may_move;
     e->home = NULL;
 }
 
@@ -67,18 +67,18 @@ static void call_helper(const struct engine_state *home)
     engine_rouse(s->host);
 }
 
-static bool may_run(const struct engine_state *s, const struct errand *e)
+static bool may_run(const struct engine_state *s, const struct shared_job *e)
 {
     if (e->is_done || e->runner != NULL) return !e->is_done && e->runner == s;
-    return e->home == s || (e->is_shared && e->home->shard->shared == s->shard->shared);
+    return e->home == s || (e->may_move && e->home->shard->shared == s->shard->shared);
 }
 
-/* Returns a finished errand of this shard, or else one to run a slice of, or NULL. */
-static struct errand *choose(const struct engine_state *s)
+/* Returns a finished shared job of this shard, or else one to run a slice of, or NULL. */
+static struct shared_job *choose(const struct engine_state *s)
 {
-    struct errand *chosen = NULL;
-    for (struct engine_link *l = errands.next; l != &errands; l = l->next) {
-        struct errand *e = errand_at(l);
+    struct shared_job *chosen = NULL;
+    for (struct engine_link *l = jobs.next; l != &jobs; l = l->next) {
+        struct shared_job *e = shared_job_at(l);
         if (e->is_done && e->home == s) return e;
         if (may_run(s, e) && (chosen == NULL || (e->runner == s && e->slices < FIRST_SLICES)))
             chosen = e;
@@ -88,22 +88,22 @@ static struct errand *choose(const struct engine_state *s)
 
 /* ---- at home */
 
-void errand_begin(struct shard *home, struct errand *e, bool is_shared)
+void shared_job_begin(struct shard *home, struct shared_job *e, bool may_move)
 {
     struct engine_state *s = engine_state_on(home, &paced_engine);
-    assert(!errand_is_under_way(e));
-    *e = (struct errand){.step = e->step, .done = e->done, .home = s, .is_shared = is_shared};
-    s->shared += is_shared;
+    assert(!shared_job_is_running(e));
+    *e = (struct shared_job){.step = e->step, .done = e->done, .home = s, .may_move = may_move};
+    s->shared += may_move;
     pthread_mutex_lock(&lock);
     append(e);
-    if (s->under_way++ > 0 && is_shared) call_helper(s);
+    if (s->running++ > 0 && may_move) call_helper(s);
     pthread_mutex_unlock(&lock);
     engine_wake(s->host);
 }
 
-void errand_cancel(struct errand *e)
+void shared_job_cancel(struct shared_job *e)
 {
-    for (uint32_t spins = 0; errand_is_under_way(e); reactor_pause(&spins)) {
+    for (uint32_t spins = 0; shared_job_is_running(e); reactor_pause(&spins)) {
         pthread_mutex_lock(&lock);
         e->is_done = true;
         if (!e->is_in_step) end(e);
@@ -111,7 +111,7 @@ void errand_cancel(struct errand *e)
     }
 }
 
-bool errands_are_wanted(const struct shard *shard)
+bool shared_jobs_are_wanted(const struct shard *shard)
 {
     const struct engine_state *s = engine_state_on(shard, &paced_engine);
     return s != NULL && shard->count > 1 && cpus > 1 &&
@@ -119,7 +119,7 @@ bool errands_are_wanted(const struct shard *shard)
             clock_ticks_to_ns(clock_ticks() - s->costly_end_ticks) < BACK_TO_BACK_NS);
 }
 
-void errands_note_costly(const struct shard *shard)
+void shared_jobs_note_costly(const struct shard *shard)
 {
     struct engine_state *s = engine_state_on(shard, &paced_engine);
     if (s != NULL) s->costly_end_ticks = clock_ticks();
@@ -128,12 +128,12 @@ void errands_note_costly(const struct shard *shard)
 /* ---- on any shard */
 
 /* The lock is held before and after, but not during the slice. */
-static void run_slice(struct engine_state *s, struct errand *e, uint32_t budget_us)
+static void run_slice(struct engine_state *s, struct shared_job *e, uint32_t budget_us)
 {
     e->runner = s;
     e->is_in_step = true;
     e->slices++;
-    unlink_errand(e);
+    unlink_shared_job(e);
     append(e);
     pthread_mutex_unlock(&lock);
     bool more = e->step(e, budget_us);
@@ -143,10 +143,10 @@ static void run_slice(struct engine_state *s, struct errand *e, uint32_t budget_
     if (e->is_done && e->home != s) engine_rouse(e->home->host);
 }
 
-bool errands__work(struct engine_state *s, uint32_t budget_us)
+bool shared_jobs__work(struct engine_state *s, uint32_t budget_us)
 {
     pthread_mutex_lock(&lock);
-    struct errand *e = choose(s);
+    struct shared_job *e = choose(s);
     s->helps = e != NULL;
     if (e != NULL && !e->is_done) run_slice(s, e, budget_us);
     bool ends = e != NULL && e->is_done && e->home == s;
@@ -156,13 +156,13 @@ bool errands__work(struct engine_state *s, uint32_t budget_us)
     return e != NULL;
 }
 
-void errands__init(void)
+void shared_jobs__init(void)
 {
     cpu_set_t set;
     cpus = cpu_usable(&set);
 }
 
-struct engine_state *errands__open(struct engine_host *host)
+struct engine_state *shared_jobs__open(struct engine_host *host)
 {
     struct engine_state *s = mem_alloc(MEM_ENGINE, sizeof *s), **link = &states;
     pthread_mutex_lock(&lock);
@@ -175,16 +175,16 @@ struct engine_state *errands__open(struct engine_host *host)
 }
 
 /* What it has begun for other shards goes back to them. */
-void errands__close(struct engine_state *s)
+void shared_jobs__close(struct engine_state *s)
 {
     struct engine_state **link = &states;
-    assert(s->under_way == 0);
+    assert(s->running == 0);
     pthread_mutex_lock(&lock);
     while (*link != s)
         link = &(*link)->next;
     *link = s->next;
-    for (struct engine_link *l = errands.next; l != &errands; l = l->next) {
-        struct errand *e = errand_at(l);
+    for (struct engine_link *l = jobs.next; l != &jobs; l = l->next) {
+        struct shared_job *e = shared_job_at(l);
         if (e->runner != s) continue;
         e->runner = e->home;
         engine_rouse(e->home->host);

@@ -1,0 +1,42 @@
+/* engines/paced/shared_job.h: background work of one command, which another shard's thread may do. That lets the reads of one key use
+ * several cores. The shard that owns the key is the shared job's home. All these functions run on the thread that holds the home. */
+#ifndef MOON_PACED_SHARED_JOB_H
+#define MOON_PACED_SHARED_JOB_H
+
+#include "shard/engine.h"
+
+struct shard;
+
+struct shared_job { /* Zero at first, but for these two functions. */
+    bool (*step)(struct shared_job *e, uint32_t budget_us); /* One slice. True: call again. */
+    void (*done)(struct shared_job *e);                     /* At home, after the last slice. */
+    struct engine_link link;
+    struct engine_state *home, *runner; /* `home` is NULL unless it is running. */
+    uint32_t slices;
+    bool may_move, is_in_step, is_done;
+};
+
+/* With `may_move`, any thread may call `step`, which then must not touch the shard, nor anything that changes meanwhile. */
+void shared_job_begin(struct shard *home, struct shared_job *e, bool may_move);
+static inline bool shared_job_is_running(const struct shared_job *e)
+{
+    return e->home != NULL;
+}
+/* Neither function is called afterwards. If another thread is in a slice of it, this waits for the end of that slice. */
+void shared_job_cancel(struct shared_job *e);
+
+/* True if costly reads queue up on this shard and other cores could take some. Each such read that runs inside its command calls
+ * shared_jobs_note_costly() at its end. */
+bool shared_jobs_are_wanted(const struct shard *s);
+void shared_jobs_note_costly(const struct shard *s);
+
+/* ---- hooks of the engine in paced.c */
+
+extern const struct engine paced_engine;
+
+void shared_jobs__init(void);
+struct engine_state *shared_jobs__open(struct engine_host *host);
+void shared_jobs__close(struct engine_state *e);
+bool shared_jobs__work(struct engine_state *e, uint32_t budget_us);
+
+#endif
