@@ -152,6 +152,34 @@ bool search_covers(struct shard *s, const struct db_key *key)
     return needs_value(engine_state_of(&(struct exec){.shard = s}, &search_engine), key);
 }
 
+static const struct index *index_asked(struct shard *s, const struct request *rq)
+{
+    return catalog_look(engine_state_on(s, &search_engine), rq->key.db,
+                        rq->argv[rq->spec->run_conn == search__run_cursor ? 2 : 1]);
+}
+
+bool search_reads_key(struct shard *s, const struct request *rq, struct bytes key)
+{
+    const struct index *ix = index_asked(s, rq);
+    return ix != NULL && rq->spec->run_conn != search__run_explain &&
+           definition_covers(ix->def, rq->key.db, key);
+}
+
+bool search_follows_graphs(const struct request *rq)
+{
+    cmd_run_conn *run = rq->spec->run_conn;
+    for (uint32_t i = 3; i + 1 < rq->argc; i++)
+        if (bytes_is(rq->argv[i], "EXPAND") && bytes_is(rq->argv[i + 1], "GRAPH")) return true;
+    return run == search__run_navigate || run == search__run_expand;
+}
+
+bool search_is_building(struct shard *s, const struct request *rq)
+{
+    const struct index *ix = index_asked(s, rq);
+    cmd_run_conn *run = rq->spec->run_conn;
+    return ix != NULL && ix->scans && run != search__run_info && run != search__run_explain;
+}
+
 void search_entered(struct engine_state *e, struct index *ix, bool scans)
 {
     ix->scans = scans;
@@ -398,7 +426,7 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(log N), N the documents; O(N) if not all have the prefix", .summary = "Returns the nearest document under a prefix if it is near enough, else the nearest of all.",
      .syntax = "index-name prefix query THRESHOLD distance [FALLBACK KNN k] [FILTER query] [RETURN count field [field ...]] [LIMIT offset count] "
                "PARAMS count name value [name value ...]"},
-    {.name = "FT.COMPACT", .run_conn = search__run_compact, .arity = 2, ASKS, .preset = PRESET_SEARCH,
+    {.name = "FT.COMPACT", .run_conn = search__run_compact, .arity = 2, ASKS, .preset = PRESET_SEARCH, .txn = IN_TXN_PLAIN,
      .complexity = "O(N), N the documents that wait", .summary = "Finishes the background work of an index: scanning keys, linking vectors and freeing deleted documents.", .syntax = "index-name"},
     {.name = "FT.CONFIG", .run_conn = search__run_config, .arity = -3, .flags = CMD_ADMIN, .spread = SPREAD_CONN, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .workspace = IN_WS_REFUSED,
      .complexity = "O(1)", .summary = "Returns or changes settings of searches, until the node stops.", .syntax = "<GET option | HELP option | SET option value>"},

@@ -1,14 +1,22 @@
-/* engines/search/version.h: whether an index has changed, for transactions that have searched it. */
+/* engines/search/version.h: what transactions need to know about the searches that they contain. */
 #ifndef MOON_SEARCH_VERSION_H
 #define MOON_SEARCH_VERSION_H
 
 #include "shard/base/bytes.h"
 
 struct db_key;
+struct request;
 struct shard;
 /* Differs after each change of the index's documents on that shard, and after each change of any definition. */
 uint64_t search_index_version(struct shard *s, uint8_t db, struct bytes name);
 /* Has the key a prefix of any index? */
 bool search_covers(struct shard *s, const struct db_key *key);
+
+/* These three take a request of the FT.* family that asks all shards. */
+/* True if the key has a prefix of the request's index. */
+bool search_reads_key(struct shard *s, const struct request *rq, struct bytes key);
+bool search_follows_graphs(const struct request *rq);
+/* True if the request matches documents, and its index has not yet read this shard's keys. */
+bool search_is_building(struct shard *s, const struct request *rq);
 
 #endif

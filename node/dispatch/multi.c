@@ -9,9 +9,15 @@
  *
  * Connection commands run afterwards on the connection's worker, and take their places in the
  * reply. Their effect on later data commands (SELECT, HELLO, CLIENT NO-TOUCH) is worked out in
- * advance. */
+ * advance.
+ *
+ * Queries, such as searches, are connection commands that read all shards. EXEC holds all shards
+ * for them, and runs them in their places among the data commands (ask_held.h). In a cluster
+ * they may need other nodes. They then run afterwards, and EXEC is refused if that could change
+ * their answers. */
 #include "node/commands.h"
 #include "node/config/config.h"
+#include "node/dispatch/ask_held.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/commit_wait.h"
 #include "node/dispatch/multi_priv.h"
@@ -24,12 +30,16 @@
 #define KEEP_BYTES 4096u /* A queue buffer up to this size is kept for the next transaction. */
 #define ABORTED "EXECABORT Transaction discarded because of"
 #define NO_MEMORY_TO_WAIT "OOM no memory to let the transaction wait for its keys. Retry later"
+#define QUERY_BEFORE_WRITE                                                                         \
+    ABORTED ": in a cluster, %s runs after the writes of its transaction, and the later %s could " \
+            "change its answer. Send it outside MULTI, or after the writes"
 
 struct body {
     size_t log_bytes;
     uint64_t watcher;
     uint32_t count, data_count; /* All queued commands, and the data commands among them. */
-    uint32_t flags;             /* The flags of all queued commands, or-ed. */
+    uint32_t queries;
+    uint32_t flags; /* The flags of all queued commands, or-ed. */
     uint8_t proto;
     bool watches, scripts;
 };
@@ -44,6 +54,7 @@ struct entry {
     uint16_t slot;
     uint8_t db, proto;
     uint8_t access; /* Bits of enum exec_access. */
+    bool is_data;   /* It is a data command, or a query that runs among them. */
 };
 static_assert(sizeof(struct body) % 8 == 0 && sizeof(struct entry) % 8 == 0,
               "what lies behind is aligned");
@@ -55,6 +66,8 @@ struct join {
     uint32_t next; /* The connection commands before this index have run. */
     size_t from;   /* Offset in `body` of the entry at `next`. */
     bool busy, dropped;
+    bool after_query; /* The last connection command that was begun is a query. */
+    bool waits;       /* The next one waits until all earlier ones have replied. */
     struct buf element[];
 };
 
@@ -182,13 +195,15 @@ static void append(struct multi *m, const struct request *rq)
                         .slot = rq->spec->keys.first > 0 ? rq->key.slot : 0,
                         .argc = rq->argc,
                         .wire_bytes = rq->wire_bytes,
-                        .bytes = bytes};
+                        .bytes = bytes,
+                        .is_data = rq->spec->spread != SPREAD_CONN};
     message__write_args((uint8_t *)(e + 1), rq->argv, rq->argc);
     m->queue.len += bytes;
     struct body *b = body_of(&m->queue);
     b->count++;
     b->flags |= rq->spec->flags;
-    if (rq->spec->spread == SPREAD_CONN) return;
+    b->queries += ask_is_query(rq->spec);
+    if (!e->is_data) return;
     b->data_count++;
     b->scripts |= rq->spec->spread == SPREAD_SCRIPT;
     b->log_bytes += shard_log_bytes(rq);
@@ -327,22 +342,24 @@ static struct request request_of(struct worker *w, const struct entry *e)
     return rq;
 }
 
-/* Runs one data command on the shards of `cross`, or on w's shard if that is NULL. */
-static void run_data(struct worker *w, struct cross *cross, const struct entry *e, struct buf *out)
+/* Runs one data command on the shards that c's EXEC holds, or on w's shard if c is NULL. */
+static void run_data(struct worker *w, struct conn *c, const struct entry *e, struct buf *out)
 {
-    assert(e->spec->spread != SPREAD_CONN);
+    assert(e->is_data);
     struct arena_mark mark = arena_mark(&w->args);
     struct request rq = request_of(w, e);
     size_t start = out->len;
     struct reply reply = {.out = out, .proto = e->proto};
-    if (likely(e->denied == NULL)) {
+    if (unlikely(e->denied != NULL)) {
+        reply_error(&reply, e->denied);
+    } else if (unlikely(e->spec->spread == SPREAD_CONN)) {
+        ask_run_held(c, &rq, &reply);
+    } else {
         (void)part_steps.admit_call[CALL_TRACKING](w, &rq, false);
-        if (cross != NULL)
-            multi_run_spread(cross, &rq, &reply);
+        if (c != NULL)
+            multi_run_spread(&w->cross, &rq, &reply);
         else
             shard_run(&w->shard, &rq, &reply);
-    } else {
-        reply_error(&reply, e->denied);
     }
     if (unlikely(reply.errored)) shard_count_error(&w->shard, out->data + start, out->len - start);
     arena_rewind(&w->args, mark);
@@ -366,7 +383,7 @@ static void run_body(struct worker *w, struct buf *queue, struct reply *reply)
         reply_array(reply, b->data_count);
         if (b->flags & MAY_WRITE) shard_tx_begin(shard, 0, 0);
         for (size_t at = sizeof *b; at < queue->len; at += entry_at(queue, at)->bytes) {
-            if (entry_at(queue, at)->spec->spread == SPREAD_CONN) continue;
+            if (!entry_at(queue, at)->is_data) continue;
             run_data(w, NULL, entry_at(queue, at), reply->out);
             if (shard->commit_lsn > commit_wait) commit_wait = shard->commit_lsn;
         }
@@ -436,8 +453,9 @@ static bool watched_changed(struct cross *s, uint64_t watched, uint64_t watcher)
     return changed;
 }
 
-static void run_body_cross(struct worker *w, struct multi *m, struct reply *reply)
+static void run_body_cross(struct conn *c, struct multi *m, struct reply *reply)
 {
+    struct worker *w = c->worker;
     assert(((m->keys | m->watched) & ~w->cross.mask) == 0);
     struct cross *s = &w->cross;
     const struct body *b = body_of(&m->queue);
@@ -448,8 +466,8 @@ static void run_body_cross(struct worker *w, struct multi *m, struct reply *repl
         reply_array(reply, b->data_count);
         if (b->flags & MAY_WRITE) cross__tx_begin(w, b->scripts);
         for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes)
-            if (entry_at(&m->queue, at)->spec->spread != SPREAD_CONN)
-                run_data(w, s, entry_at(&m->queue, at), reply->out);
+            if (entry_at(&m->queue, at)->is_data)
+                run_data(w, c, entry_at(&m->queue, at), reply->out);
         s->home->runs_to_end = false;
         if (b->flags & MAY_WRITE) cross__tx_end(w);
     }
@@ -618,11 +636,18 @@ static void step(struct conn *c, uint32_t number, struct join *j)
     buf_free(&out);
 }
 
+static void rest(struct conn *c, uint32_t number);
+static void wait_behind(struct conn *c);
+
 void multi__element(struct conn *c, uint32_t number, uint32_t element, struct bytes wire)
 {
     struct join *j = conn_pend_at(c, number)->join;
     assert(element < j->count);
     buf_add_bytes(&j->element[element], wire);
+    if (j->waits && j->left == 2) {
+        j->waits = false;
+        rest(c, number);
+    }
     step(c, number, j);
 }
 
@@ -683,19 +708,22 @@ static void rest(struct conn *c, uint32_t number)
 }
 
 /* Runs the connection commands. Any of them may call worker_everywhere() or worker_ask(), which
- * need mailbox space. If one EXEC uses that up, it pauses until there is more. */
+ * need mailbox space. If one EXEC uses that up, it pauses until there is more. It also
+ * waits for each query, because the next command may change that query's index. */
 static void run_conns(struct conn *c, uint32_t number, struct join *j)
 {
     assert(!j->busy && j->left > 0 && j->next <= j->count);
     j->busy = true;
     for (; j->next < j->count && !j->dropped; j->next++) {
         const struct entry *e = entry_at(&j->body, j->from);
-        if (e->spec->spread == SPREAD_CONN) {
-            if (unlikely(!backpressure__has_all(c->worker))) {
+        if (!e->is_data) {
+            j->waits = j->left > 1 && j->after_query;
+            if (unlikely(j->waits || !backpressure__has_all(c->worker))) {
                 j->busy = false;
-                rest(c, number);
+                j->waits ? wait_behind(c) : rest(c, number);
                 return;
             }
+            j->after_query = ask_is_query(e->spec);
             run_conn(c, number, j->next, e);
         }
         j->from += e->bytes;
@@ -738,7 +766,7 @@ void multi__join(struct conn *c, uint32_t number, struct bytes wire)
     for (uint32_t i = 0; i < j->count; i++) {
         const struct entry *e = entry_at(&j->body, from);
         from += e->bytes;
-        if (e->spec->spread == SPREAD_CONN) continue;
+        if (!e->is_data) continue;
         int64_t len = resp_value_skip(wire.data + at, wire.len - at);
         assert(len > 0);
         buf_add(&j->element[i], wire.data + at, (size_t)len);
@@ -872,7 +900,7 @@ static void exec_cross(struct conn *c, struct multi *m, struct join *j, struct r
     buf_init(&out, MEM_REPLY);
     struct reply apart = {.out = &out, .proto = reply->proto};
     size_t start = reply->out->len;
-    run_body_cross(w, m, j == NULL ? reply : &apart);
+    run_body_cross(c, m, j == NULL ? reply : &apart);
     struct commit_wait hold;
     uint64_t shards = w->cross.mask | m->watched;
     m->watched = 0;
@@ -911,6 +939,85 @@ static bool is_served_here(const struct worker_part *by, struct conn *c, struct 
     return served;
 }
 
+/* ---- Queries among the queued commands */
+
+/* Decides whether the queries run among the data commands, and returns that. One that is alone
+ * need not. */
+static bool place_queries(const struct worker *w, struct multi *m)
+{
+    struct body *b = body_of(&m->queue);
+    bool in_place = !ask_reaches_other_nodes(w) && (b->count > 1 || m->watched != 0);
+    b->data_count = 0;
+    for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes) {
+        struct entry *e = entry_at(&m->queue, at);
+        if (ask_is_query(e->spec)) e->is_data = in_place;
+        b->data_count += e->is_data;
+    }
+    if (in_place) m->keys = shards_all();
+    return in_place;
+}
+
+/* True if an index is still being built, for which EXEC should not hold the shards. */
+static bool awaits_index(struct conn *c, const struct buf *queue)
+{
+    struct worker *w = c->worker;
+    bool waits = false;
+    for (size_t at = sizeof(struct body); at < queue->len; at += entry_at(queue, at)->bytes) {
+        if (!ask_is_query(entry_at(queue, at)->spec)) continue;
+        struct arena_mark mark = arena_mark(&w->args);
+        struct request rq = request_of(w, entry_at(queue, at));
+        rq.key.db = c->session.db;
+        waits |= ask_awaits_index(w, &rq);
+        arena_rewind(&w->args, mark);
+    }
+    return waits;
+}
+
+/* Adds a query to the list, unless the last one there reads the same data. */
+static void note_query(struct buf *list, const struct request *rq)
+{
+    const struct request *last =
+        list->len > 0 ? (const void *)(list->data + list->len - sizeof *rq) : NULL;
+    if (last == NULL || last->spec != rq->spec || rq->spec->txn != IN_TXN_INDEX ||
+        last->argc != rq->argc || last->key.db != rq->key.db ||
+        !bytes_equal(last->argv[1], rq->argv[1]))
+        buf_add(list, rq, sizeof *rq);
+}
+
+/* Returns false after replying an error, if a query that runs after the data commands would see
+ * a write that was queued later. */
+static bool keeps_order(struct worker *w, const struct buf *queue, struct reply *reply)
+{
+    struct arena_mark mark = arena_mark(&w->args);
+    struct buf late = {.tag = MEM_REPLY};
+    bool kept = true;
+    for (size_t at = sizeof(struct body); kept && at < queue->len;) {
+        const struct entry *e = entry_at(queue, at);
+        at += e->bytes;
+        if (e->denied != NULL || (e->is_data ? late.len == 0 : !ask_is_query(e->spec))) continue;
+        struct request rq = request_of(w, e);
+        const struct request *query = (const void *)late.data;
+        for (size_t i = 0; e->is_data && kept && i < late.len / sizeof rq; i++) {
+            kept = !ask_may_be_changed(w, &query[i], &rq);
+            if (!kept) reply_errorf(reply, QUERY_BEFORE_WRITE, query[i].spec->name, rq.spec->name);
+        }
+        if (!e->is_data) note_query(&late, &rq);
+    }
+    buf_free(&late);
+    arena_rewind(&w->args, mark);
+    return kept;
+}
+
+/* ---- Admitting and starting EXEC */
+
+static void give_up(struct conn *c)
+{
+    struct commit_wait nothing;
+    if (c->worker->hold.on) cross__end(c->worker, 0, &nothing);
+    script__drop_right(c->worker);
+    multi_reset(c);
+}
+
 /* Returns false after replying why EXEC cannot run. The transaction is then over. */
 static bool may_exec(struct conn *c, struct multi *m, struct reply *reply)
 {
@@ -924,10 +1031,7 @@ static bool may_exec(struct conn *c, struct multi *m, struct reply *reply)
         served = served && is_served_here(p, c, m, reply);
     }
     if (!served) {
-        struct commit_wait nothing;
-        if (c->worker->hold.on) cross__end(c->worker, 0, &nothing);
-        script__drop_right(c->worker);
-        multi_reset(c);
+        give_up(c);
         return false;
     }
     if (m->aborted) {
@@ -958,19 +1062,24 @@ void multi__exec(struct call *call)
     struct multi *m = multi_of(c);
     if (!may_exec(c, m, call->reply)) return;
     fill_in(c, m);
+    if (unlikely(body_of(&m->queue)->queries > 0) &&
+        !keeps_order(c->worker, &m->queue, call->reply)) {
+        give_up(c);
+        return;
+    }
     exec_where_keys_are(c, m, call->reply);
     assert(!(c->flags & CONN_MULTI));
     if (!(c->flags & CONN_CLOSING) && m->rests) wait_behind(c);
 }
 
-static bool prepare(struct worker *w, struct conn *c, uint64_t shards)
+static bool prepare(struct worker *w, struct conn *c, uint64_t shards, bool must_hold)
 {
     const char *why;
     bool here = (shards & ~shard_bit(w->index)) == 0, several = (shards & (shards - 1)) != 0;
-    if (here) return !backpressure__must_wait(w, c);
+    if (here && !must_hold) return !backpressure__must_wait(w, c);
     /* A script's published messages must leave through this worker to stay in order. */
     bool heard = body_of(&multi_of(c)->queue)->scripts && atomic_load(&push_channels) != 0;
-    if (!several && !heard && !borrow__take_all(w, shards)) {
+    if (!several && !heard && !must_hold && !borrow__take_all(w, shards)) {
         script__drop_right(w); /* That shard's thread takes the right to roam (script.c) itself. */
         return !backpressure__must_wait(w, c);
     }
@@ -986,12 +1095,14 @@ bool multi__prepare_exec(struct worker *w, struct conn *c)
     assert(c->pends_count == 0);
     struct multi *m = multi_of(c);
     if (!(c->flags & CONN_MULTI) || m->aborted) return true;
-    if (body_of(&m->queue)->scripts && !script__take_right_soon(w)) {
+    bool asks = unlikely(body_of(&m->queue)->queries > 0) && place_queries(w, m);
+    if ((asks && awaits_index(c, &m->queue)) ||
+        (body_of(&m->queue)->scripts && !script__take_right_soon(w))) {
         /* Serve other clients, and retry in the next loop iteration. */
         c->skip_batch = w->batch_id;
         return false;
     }
-    if (!(c->flags & CONN_CLOSING) && prepare(w, c, m->keys | m->watched)) return true;
+    if (!(c->flags & CONN_CLOSING) && prepare(w, c, m->keys | m->watched, asks)) return true;
     script__drop_right(w);
     return false;
 }

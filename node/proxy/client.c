@@ -1,6 +1,7 @@
 /* node/proxy/client.c: a connection's proxy state, and the worker hooks that drive it. Socket
  * and timer callbacks only put a client on the ready list. Jobs complete in one place, go_on(),
  * at the start of an event-loop iteration. */
+#include "node/dispatch/ask_held.h"
 #include "node/proxy/proxy_priv.h"
 #include "shard/exec/engines.h"
 
@@ -79,6 +80,7 @@ static bool init(void)
 {
     peer__init();
     engine_set_ask(proxy_ask);
+    ask_reaches_other_nodes = proxy_searches_other_nodes;
     return true;
 }
 

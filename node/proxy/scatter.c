@@ -3,6 +3,7 @@
  * search has the scores, order and groups of one index over all keys. TEMPORAL.SNAPSHOT_AT and
  * time-series queries by label work the same way. */
 #include "engines/engines.h"
+#include "node/dispatch/ask_held.h"
 #include "node/dispatch/dispatch.h"
 #include "node/proxy/proxy_priv.h"
 
@@ -119,6 +120,10 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
     struct conn *conn = call_conn(c);
     struct worker *w = conn->worker;
     uint32_t which = 0;
+    if (unlikely(ask_is_held())) {
+        ask_held(engine, question, join, arg);
+        return;
+    }
     while (w->map != NULL && which < SCATTERED &&
            strcmp(engine->name, scattered[which].engine) != 0)
         which++;

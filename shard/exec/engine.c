@@ -32,6 +32,7 @@ struct engines {
     struct task upkeep;       /* The task that gives each value in `queue` a slice in turn. */
     struct engine_link queue; /* Head of a circular list of values with pending work. */
     atomic_bool roused;       /* Some host is. */
+    bool is_held;             /* engine_answer_held() is running, so the event loop is not. */
     uint32_t count;
     struct engine_host host[];
 };
@@ -347,7 +348,7 @@ uint64_t engine_scan(const struct engine_host *h, uint8_t db, uint64_t cursor,
 
 bool engine_prefetch(const struct engine_host *h, const struct db_key *key)
 {
-    return db_prefetch_value(h->shard->ks, key);
+    return h->shard->engines->is_held || db_prefetch_value(h->shard->ks, key);
 }
 
 void engine_with_value(const struct engine_host *h, struct record *r,
@@ -512,6 +513,15 @@ void engine_answer_begin(struct shard *s, const struct engine *engine, struct en
     a->answer.is_borrowed = false;
     push_answering(s->engines, a);
     task_wake(&s->reactor.tasks, &s->engines->answers);
+}
+
+bool engine_answer_held(struct shard *s, const struct engine *engine, struct engine_answer *a,
+                        uint32_t budget_us)
+{
+    s->engines->is_held = true;
+    bool more = engine->answer(engine_state_on(s, engine), a, budget_us);
+    s->engines->is_held = false;
+    return more;
 }
 
 void engine_set_ask(engine_ask_all *ask)

@@ -54,6 +54,11 @@ typedef void engine_answered(struct shard *s, void *ctx, uint64_t ticks, bool la
 void engine_answer_begin(struct shard *s, const struct engine *engine, struct engine_answer answer,
                          const _Atomic bool *cancelled, engine_answered *done, void *ctx);
 
+/* Runs one slice for a caller that holds the shard until the answer is complete. Offloaded values
+ * are then read at once. Returns true if there is more to do. */
+bool engine_answer_held(struct shard *s, const struct engine *engine, struct engine_answer *a,
+                        uint32_t budget_us);
+
 /* The shard's thread must not sleep while engines_are_roused(), and calls engines_wake_roused()
  * in each loop iteration. */
 bool engines_are_roused(const struct shard *s);

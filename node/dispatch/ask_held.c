@@ -1,0 +1,198 @@
+/* Runs a query while its worker holds all shards (ask_held.h). The command's code is the same as
+ * outside a transaction. Its call of engine_ask() only leaves the request here, and the loop in
+ * ask_run_held() computes every shard's answer and calls the join, which may ask again. */
+#include "node/dispatch/ask_held.h"
+
+#include "engines/search/version.h"
+#include "node/dispatch/borrow.h"
+#include "node/dispatch/dispatch_priv.h"
+#include "shard/base/budget.h"
+#include "shard/exec/engines.h"
+#include "shard/exec/running.h"
+
+#define SLICE_US 1000u /* The limits are checked after each slice. */
+#define TOO_SLOW                                                                                   \
+    "-ERR a query inside a transaction of a workspace ran longer than busy-reply-threshold. Send " \
+    "it outside the transaction"
+
+struct round {
+    const struct engine *engine; /* NULL if nothing was asked. */
+    struct buf text;
+    engine_join *join;
+    void *arg;
+};
+
+struct held {
+    struct worker *worker;
+    struct round next;
+    struct running_query running;
+    uint64_t end_ns;   /* A workspace's query is cancelled at this time. 0 means never. */
+    const char *error; /* If not NULL, it replaces the answers of all shards. */
+    struct engine_answer answer[SHARDS_MAX];
+    struct buf out[SHARDS_MAX];
+};
+
+static _Thread_local struct held *held;
+bool (*ask_reaches_other_nodes)(const struct worker *w);
+
+bool ask_is_held(void)
+{
+    return held != NULL;
+}
+
+void ask_held(const struct engine *engine, struct bytes question, engine_join *join, void *arg)
+{
+    assert(held->next.engine == NULL);
+    held->next = (struct round){.engine = engine, .text.tag = MEM_REPLY, .join = join, .arg = arg};
+    buf_add_bytes(&held->next.text, question);
+}
+
+static void check_limits(struct held *h)
+{
+    if (h->running.facts.scope.len == 0)
+        running_hold(&h->running, &h->worker->shard);
+    else if (h->error == NULL && h->end_ns != 0 && clock_mono_ns(&clock_real) > h->end_ns)
+        h->error = TOO_SLOW;
+    if (h->error != NULL) h->running.killed = true;
+}
+
+/* Returns true if the shard has more to do. */
+static bool run_slice(struct held *h, const struct engine *engine, uint32_t shard,
+                      struct engine_answer *a)
+{
+    struct shard *s = &node.workers[shard]->shard;
+    struct slab *own = slab_use(s->slab);
+    a->cancelled = h->running.killed;
+    bool more = engine_answer_held(s, engine, a, SLICE_US);
+    (void)slab_use(own);
+    check_limits(h);
+    return more;
+}
+
+static void answer_all(struct held *h, const struct round *r, void *plan)
+{
+    const struct engine_answer blank = {.question = buf_bytes(&r->text), .plan = plan};
+    struct engine_answer first = blank;
+    struct work_memory memory = work_memory_for(scope_bytes(&h->running.facts.scope));
+    size_t bytes = 0;
+    first.plans = true;
+    while (plan != NULL && run_slice(h, r->engine, h->worker->index, &first))
+        continue;
+    EACH_SHARD (i, shards_all()) {
+        h->out[i].len = 0;
+        h->answer[i] = blank;
+        h->answer[i].out = &h->out[i];
+    }
+    for (uint64_t left = shards_all(); left != 0;)
+        EACH_SHARD (i, left) {
+            bytes -= h->out[i].len;
+            if (!run_slice(h, r->engine, i, &h->answer[i])) left &= ~shard_bit(i);
+            bytes += h->out[i].len;
+            if (!work_memory_resize(&memory, bytes)) h->error = "-" ERR_BUDGET;
+        }
+    work_memory_release(&memory);
+}
+
+static void answer_and_join(struct held *h, struct call *c)
+{
+    struct round r = h->next;
+    const struct engine *engine = r.engine;
+    struct bytes parts[SHARDS_MAX];
+    void *plan =
+        engine->plan_new != NULL ? engine->plan_new(buf_bytes(&r.text), node.shards) : NULL;
+    bool is_partial;
+    h->next.engine = NULL;
+    do {
+        answer_all(h, &r, plan);
+        is_partial = plan != NULL && engine->plan_again(plan);
+    } while (is_partial && !h->running.killed);
+    if (plan != NULL) engine->plan_free(plan);
+    if (is_partial && h->error == NULL) h->error = "-" ERR_CANCELLED;
+    for (uint32_t i = 0; i < node.shards; i++)
+        parts[i] = h->error != NULL ? bytes_of(h->error) : buf_bytes(&h->out[i]);
+    r.join(c, r.arg, parts, node.shards);
+    buf_free(&r.text);
+}
+
+static void run_rounds(struct held *h, struct call *c)
+{
+    query_facts_init(&h->running.facts, c->spec, c->argv, c->argc, 1);
+    h->running.facts.client = call_conn(c)->id;
+    struct bytes scope = scope_bytes(&h->running.facts.scope);
+    uint64_t limit_ms = scope.len > 0 ? running_tenant_limit_ms(&h->worker->shard, scope) : 0;
+    if (limit_ms > 0) h->end_ns = h->running.facts.start_ns + limit_ms * UINT64_C(1000000);
+    running_begin(&h->running);
+    EACH_SHARD (i, shards_all())
+        buf_init(&h->out[i], MEM_REPLY);
+    while (h->next.engine != NULL)
+        answer_and_join(h, c);
+    EACH_SHARD (i, shards_all())
+        buf_free(&h->out[i]);
+    running_end(&h->running);
+}
+
+void ask_run_held(struct conn *c, const struct request *rq, struct reply *reply)
+{
+    struct worker *w = c->worker;
+    assert(workers_are_paused() && held == NULL && ask_is_query(rq->spec));
+    struct held h = {.worker = w};
+    /* Joins expect a buffer that holds only their own reply. */
+    struct buf out = {.tag = MEM_REPLY};
+    struct reply own = {.out = &out, .proto = reply->proto};
+    struct call call = {.spec = rq->spec,
+                        .argv = rq->argv,
+                        .argc = rq->argc,
+                        .reply = &own,
+                        .conn = c,
+                        .db = rq->key.db};
+    uint64_t ticks = clock_ticks();
+    held = &h;
+    rq->spec->run_conn(&call);
+    if (h.next.engine != NULL) run_rounds(&h, &call);
+    held = NULL;
+    stat_bump(&w->shard.stats.commands, 1);
+    dispatch__count_call(w, rq, clock_ticks() - ticks, out.len);
+    w->shard.ticks = clock_ticks();
+    if (own.errored) stat_bump(&w->shard.cmd_stats[rq->spec->id].failed, 1);
+    reply_raw(reply, buf_bytes(&out));
+    reply->errored |= own.errored;
+    buf_free(&out);
+}
+
+/* ---- Deciding whether a write can change the answer of a query */
+
+static bool is_in_group(const struct cmd_spec *spec, const char *group)
+{
+    return spec->group != NULL && strcmp(spec->group, group) == 0;
+}
+
+/* True if the command can change, replace or delete a key of the type of that command group. */
+static bool may_change_type(const struct cmd_spec *write, const char *group)
+{
+    return is_in_group(write, group) || (write->acl & ACL_KEYSPACE) ||
+           (write->key_flags & (KEY_OW | KEY_VARIABLE)) || spec_key_specs(write) > 1;
+}
+
+bool ask_may_be_changed(struct worker *w, const struct request *query, const struct request *write)
+{
+    const struct cmd_spec *spec = write->spec;
+    if (spec->spread == SPREAD_SCRIPT) return spec->flags & MAY_WRITE;
+    if (!(spec->flags & CMD_WRITE)) return false;
+    struct arena_mark mark = arena_mark(&w->args);
+    uint32_t *at = arena_alloc(&w->args, write->argc * sizeof *at);
+    uint32_t keys = spec_key_positions(spec, write->argv, write->argc, at);
+    bool searches = is_in_group(query->spec, "search"), changes = keys == 0;
+    if (write->key.db != query->key.db && !(spec->traits & (TRAIT_DB_ARGUMENT | TRAIT_DB_OPTION)))
+        keys = 0;
+    for (uint32_t i = 0; searches && i < keys; i++)
+        changes |= search_reads_key(&w->shard, query, write->argv[at[i]]);
+    if (keys > 0 && (!searches || search_follows_graphs(query)))
+        changes |= may_change_type(spec, searches ? "graph" : query->spec->group);
+    arena_rewind(&w->args, mark);
+    return changes;
+}
+
+bool ask_awaits_index(struct worker *w, const struct request *query)
+{
+    return is_in_group(query->spec, "search") && search_is_building(&w->shard, query);
+}

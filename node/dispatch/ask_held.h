@@ -1,0 +1,30 @@
+/* node/dispatch/ask_held.h: queries inside a transaction. A query is a command that reads all
+ * shards through engine_ask(), such as FT.SEARCH or TS.MRANGE. It normally runs in slices on the
+ * shards' own threads (ask.c). Inside a transaction, the connection's worker holds all shards and
+ * computes their answers itself, so that nothing comes between the query and the other commands. */
+#ifndef MOON_NODE_DISPATCH_ASK_HELD_H
+#define MOON_NODE_DISPATCH_ASK_HELD_H
+
+#include "node/worker.h"
+#include "shard/engine.h"
+
+static inline bool ask_is_query(const struct cmd_spec *spec)
+{
+    return spec->spread == SPREAD_CONN &&
+           (spec->txn == IN_TXN_INDEX || spec->txn == IN_TXN_DATABASE || spec->txn == IN_TXN_NAMES);
+}
+
+/* Runs a query to its end and counts it. c's worker must hold all shards. */
+void ask_run_held(struct conn *c, const struct request *rq, struct reply *reply);
+/* True during ask_run_held(). engine_ask() must then end in ask_held(). */
+bool ask_is_held(void);
+void ask_held(const struct engine *engine, struct bytes question, engine_join *join, void *arg);
+
+/* Set at startup. It returns true if queries also go to other primaries, which cannot be held. */
+extern bool (*ask_reaches_other_nodes)(const struct worker *w);
+/* Returns false only if `write` is sure to leave the answer of `query` as it is. */
+bool ask_may_be_changed(struct worker *w, const struct request *query, const struct request *write);
+/* True if the query would first have to wait until its index is built on w's shard. */
+bool ask_awaits_index(struct worker *w, const struct request *query);
+
+#endif
