@@ -60,6 +60,7 @@ static void check_limits(struct held *h)
 static bool run_slice(struct held *h, const struct engine *engine, uint32_t shard,
                       struct engine_answer *a)
 {
+    assert(worker_is_held(node.workers[shard]));
     struct shard *s = &node.workers[shard]->shard;
     struct slab *own = slab_use(s->slab);
     a->cancelled = h->running.killed;
@@ -71,6 +72,7 @@ static bool run_slice(struct held *h, const struct engine *engine, uint32_t shar
 
 static void answer_all(struct held *h, const struct round *r, void *plan)
 {
+    assert(h->next.engine == NULL);
     const struct engine_answer blank = {.question = buf_bytes(&r->text), .plan = plan};
     struct engine_answer first = blank;
     struct work_memory memory = work_memory_for(scope_bytes(&h->running.facts.scope));
@@ -95,6 +97,7 @@ static void answer_all(struct held *h, const struct round *r, void *plan)
 
 static void answer_and_join(struct held *h, struct call *c)
 {
+    assert(h == held && h->next.engine != NULL);
     struct round r = h->next;
     const struct engine *engine = r.engine;
     struct bytes parts[SHARDS_MAX];
@@ -116,6 +119,7 @@ static void answer_and_join(struct held *h, struct call *c)
 
 static void run_rounds(struct held *h, struct call *c)
 {
+    assert(call_conn(c)->worker == h->worker);
     query_facts_init(&h->running.facts, c->spec, c->argv, c->argc, 1);
     h->running.facts.client = call_conn(c)->id;
     struct bytes scope = scope_bytes(&h->running.facts.scope);
@@ -161,38 +165,36 @@ void ask_run_held(struct conn *c, const struct request *rq, struct reply *reply)
 
 /* ---- Deciding whether a write can change the answer of a query */
 
-static bool is_in_group(const struct cmd_spec *spec, const char *group)
+/* False if the command is sure to leave the keys of engines, such as graphs and time series, alone. */
+static bool may_change_engine_key(const struct cmd_spec *write)
 {
-    return spec->group != NULL && strcmp(spec->group, group) == 0;
-}
-
-/* True if the command can change, replace or delete a key of the type of that command group. */
-static bool may_change_type(const struct cmd_spec *write, const char *group)
-{
-    return is_in_group(write, group) || (write->acl & ACL_KEYSPACE) ||
+    uint32_t core = ACL_STRING | ACL_HASH | ACL_LIST | ACL_SET | ACL_SORTEDSET | ACL_STREAM |
+                    ACL_BITMAP | ACL_HYPERLOGLOG | ACL_GEO;
+    return !(write->acl & core) || (write->acl & ACL_KEYSPACE) ||
            (write->key_flags & (KEY_OW | KEY_VARIABLE)) || spec_key_specs(write) > 1;
 }
 
 bool ask_may_be_changed(struct worker *w, const struct request *query, const struct request *write)
 {
+    assert(ask_is_query(query->spec));
     const struct cmd_spec *spec = write->spec;
     if (spec->spread == SPREAD_SCRIPT) return spec->flags & MAY_WRITE;
     if (!(spec->flags & CMD_WRITE)) return false;
     struct arena_mark mark = arena_mark(&w->args);
     uint32_t *at = arena_alloc(&w->args, write->argc * sizeof *at);
     uint32_t keys = spec_key_positions(spec, write->argv, write->argc, at);
-    bool searches = is_in_group(query->spec, "search"), changes = keys == 0;
+    bool searches = query->spec->preset == PRESET_SEARCH, changes = keys == 0;
     if (write->key.db != query->key.db && !(spec->traits & (TRAIT_DB_ARGUMENT | TRAIT_DB_OPTION)))
         keys = 0;
     for (uint32_t i = 0; searches && i < keys; i++)
         changes |= search_reads_key(&w->shard, query, write->argv[at[i]]);
     if (keys > 0 && (!searches || search_follows_graphs(query)))
-        changes |= may_change_type(spec, searches ? "graph" : query->spec->group);
+        changes |= may_change_engine_key(spec);
     arena_rewind(&w->args, mark);
     return changes;
 }
 
 bool ask_awaits_index(struct worker *w, const struct request *query)
 {
-    return is_in_group(query->spec, "search") && search_is_building(&w->shard, query);
+    return query->spec->preset == PRESET_SEARCH && search_is_building(&w->shard, query);
 }

@@ -947,6 +947,7 @@ static bool place_queries(const struct worker *w, struct multi *m)
 {
     struct body *b = body_of(&m->queue);
     bool in_place = !ask_reaches_other_nodes(w) && (b->count > 1 || m->watched != 0);
+    assert(b->queries > 0 && !w->hold.on);
     b->data_count = 0;
     for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes) {
         struct entry *e = entry_at(&m->queue, at);
@@ -1012,6 +1013,7 @@ static bool keeps_order(struct worker *w, const struct buf *queue, struct reply 
 
 static void give_up(struct conn *c)
 {
+    assert(c->flags & CONN_MULTI);
     struct commit_wait nothing;
     if (c->worker->hold.on) cross__end(c->worker, 0, &nothing);
     script__drop_right(c->worker);

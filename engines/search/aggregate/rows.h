@@ -74,6 +74,14 @@ struct aggregate {
     bool loads_late;
     uint32_t cursor_count, cursor_idle_ms;
 };
+/* How a shard makes its rows. This ends the question, but not that of a node of an older version,
+ * which means ROWS_WHOLE. With the last two, the key behind the columns is a pair of key and stamp. */
+enum rows_mode {
+    ROWS_WHOLE,
+    ROWS_LATE,    /* It may leave out the columns that are only shown. */
+    ROWS_STAMPED, /* The same, with stamps. */
+    ROWS_OF_KEYS, /* Keys follow. It returns the whole rows of those that still match, unsorted. */
+};
 /* def NULL: nothing is known of the index; names are taken as they come, in the same order. */
 MUST_CHECK bool aggregate_read(struct aggregate *a, const struct bytes *argv, uint32_t argc,
                                const struct definition *def, struct arena *arena, struct buf *why);
@@ -96,9 +104,9 @@ static inline bool column_may_be_late(const struct columns *all, uint32_t i)
 struct fused {
     struct hits hits;                 /* in order; `yields` are their scores */
     struct bytes names[FUSED_SCORES]; /* of the scores; empty: not asked for */
-    uint64_t begin_ns;
+    struct hybrid *hybrid;
 };
-/* argv: those of FT.AGGREGATE, which load __key first, and the names. Takes the hits. */
+/* argv: those of FT.AGGREGATE, which load __key first, and the names. Takes the hits and the hybrid query. */
 void search__aggregate_fused(struct call *c, const struct bytes *argv, uint32_t argc,
                              const struct fused *fused);
 

@@ -21,6 +21,8 @@ struct making {
     struct rows wide; /* rows for the groups that are added at the end, in slices */
     uint64_t total;
     struct build_wait wait;
+    enum rows_mode mode;
+    bool tells_stamps;
     bool needs_hash;
     bool loads_late;         /* some column; only if the asker can */
     const struct step *sort; /* the shared step, if it is one */
@@ -94,6 +96,9 @@ static bool is_in_hash(const struct making *m, uint32_t i)
 static void plan_loads(struct making *m, bool may_be_late)
 {
     struct columns *c = m->a.first;
+    /* A stamp does not cover the fields outside the schema, so if a step uses one, all are read together. */
+    for (uint32_t i = 1; i < c->count; i++)
+        may_be_late &= !is_in_hash(m, i) || c->v[i].field != NULL || !c->v[i].is_used;
     for (uint32_t i = c->count; i-- > 0;) {
         if (!is_in_hash(m, i)) continue;
         bool is_late = may_be_late && column_may_be_late(c, i);
@@ -144,8 +149,9 @@ static struct value *make_row(struct making *m, const struct doc *doc, double sc
     struct value *one = arena_alloc(&m->row_arena, (count + 1) * sizeof *one);
     memset(one, 0, count * sizeof *one);
     struct bytes name = scope_remove(m->ix->def->scope, doc_key(doc));
-    one[count] =
-        m->loads_late ? value_text(copy_bytes(name, &m->row_arena)) : value_number(distance);
+    one[count] = m->loads_late || m->tells_stamps ? value_text(copy_bytes(name, &m->row_arena))
+                                                  : value_number(distance);
+    one[count].count = doc->stamp; /* A text has no other use for it. */
     if (m->a.yields_count > 0) match_yields(m->match, doc, distance, yields);
     fill_row(m, one, r, doc, score, yields);
     return one;
@@ -185,12 +191,13 @@ static bool has_enough(const struct making *m)
 {
     const struct step *shared = m->a.shared;
     return !m->a.is_raw && shared != NULL && shared->kind == STEP_LIMIT && m->a.steps == shared &&
-           m->rows.count >= shared->offset + shared->count;
+           m->mode != ROWS_OF_KEYS && m->rows.count >= shared->offset + shared->count;
 }
 
-static bool reads_documents(const void *making)
+static bool reads_document(void *making, const struct db_key *key, double score, double distance)
 {
     const struct making *m = making;
+    (void)key, (void)score, (void)distance;
     return m->needs_hash && m->why.len == 0 && !has_enough(m);
 }
 
@@ -207,6 +214,42 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
 }
 
 /* ---- all of them */
+
+/* The step that the shard takes its rows through as far as it can, or NULL. */
+static const struct step *shared_step(const struct making *m)
+{
+    return m->a.is_raw || m->mode == ROWS_OF_KEYS ? NULL : m->a.shared;
+}
+
+/* Narrows the query to the keys that the rest of the question lists. */
+static void narrow_to_keys(struct making *m)
+{
+    struct node *nodes = arena_alloc(&m->arena, 2 * sizeof *nodes);
+    uint32_t count = read_u32(&m->asked.rest);
+    struct bytes *keys = arena_alloc(&m->arena, count * sizeof *keys);
+    for (uint32_t i = 0; i < count; i++)
+        keys[i] = read_bytes(&m->asked.rest);
+    nodes[0] = (struct node){.kind = NODE_AND, .kids = &nodes[1], .weight = 1, .slop = -1};
+    nodes[1] = (struct node){.kind = NODE_KEYS,
+                             .next = m->a.query.root,
+                             .fields = {.v = keys, .count = count},
+                             .weight = 1,
+                             .slop = -1};
+    m->a.query.root = nodes;
+}
+
+static void read_mode(struct making *m)
+{
+    const struct aggregate *a = &m->a;
+    m->mode = m->asked.rest.at < m->asked.rest.end ? *m->asked.rest.at++ : ROWS_WHOLE;
+    if (m->mode == ROWS_OF_KEYS) narrow_to_keys(m);
+    /* A late load does not know the dialect, which decides how JSON is shown. */
+    plan_loads(m, a->loads_late && (m->mode == ROWS_LATE || m->mode == ROWS_STAMPED) &&
+                      (!m->ix->def->on_json || a->find.dialect < 3));
+    bool is_fused = a->is_raw && a->query.knn.k == 0;
+    m->tells_stamps =
+        m->mode == ROWS_OF_KEYS || (m->mode == ROWS_STAMPED && (m->loads_late || is_fused));
+}
 
 /* False without an error: the index is being built. Its definition may change meanwhile, so the next call reads all again. */
 static bool begin(struct making *m, const struct engine_answer *answer, uint64_t until)
@@ -226,20 +269,16 @@ static bool begin(struct making *m, const struct engine_answer *answer, uint64_t
     work_memory_release(&m->guard.memory);
     m->guard.memory = work_memory_for(m->asked.argv[1]);
     if (!wait_for_index(m->e, m->ix, answer, &m->wait, until, &m->why)) return false;
-    const struct step *shared = a->is_raw ? NULL : a->shared;
+    struct bytes counts = read_bytes(&m->asked.rest);
+    read_mode(m);
+    const struct step *shared = shared_step(m);
     if (shared != NULL && shared->kind == STEP_GROUP) m->groups = groups_new(shared, &m->arena);
     if (shared != NULL && shared->kind == STEP_SORT) m->sort = shared;
-    struct bytes counts = read_bytes(&m->asked.rest);
-    /* Nodes of older versions say nothing behind the counts, and cannot load late. */
-    bool asker_can = m->asked.rest.at < m->asked.rest.end;
-    /* A late load does not know the dialect, which decides how JSON is shown. */
-    plan_loads(m, a->loads_late && asker_can && (!m->ix->def->on_json || a->find.dialect < 3));
     m->ix->uses += !plan_repeats(answer->plan);
     a->query.plan = answer->plan;
     a->query.hidden_slots = answer->hidden_slots;
     if (!match_open(m->e->host, m->ix, &a->query, counts, &m->match, &m->why)) return false;
-    m->awaited =
-        (struct awaited){.ix = m->ix, .take = on_match, .reads = reads_documents, .ctx = m};
+    m->awaited = (struct awaited){.ix = m->ix, .take = on_match, .reads = reads_document, .ctx = m};
     match_set_timeout(m->match, a->find.timeout_ms);
     guard_set_timeout(&m->guard, a->find.timeout_ms);
     const struct column *by =
@@ -260,10 +299,16 @@ static void prune(void *making)
         match_set_bar(m->match, first->number, m->sort->keys_count > 1);
 }
 
+static void write_stamped(const struct value *key, struct buf *out)
+{
+    struct value pair[] = {*key, value_number(key->count)};
+    value_write(&(struct value){.kind = VALUE_ITEMS, .count = 2, .items = pair}, out);
+}
+
 static void write_rows(void *making)
 {
     struct making *m = making;
-    const struct step *shared = m->a.is_raw ? NULL : m->a.shared;
+    const struct step *shared = shared_step(m);
     uint32_t width = m->a.first->count + 1;
     buf_add_byte(m->out, '+');
     write_total(m->out, m->total + match_skipped(m->match));
@@ -280,7 +325,8 @@ static void write_rows(void *making)
     write_u32(m->out, count);
     for (uint32_t i = 0; i < count; i++, guard_step(&m->arena))
         for (uint32_t c = 0; c < width; c++) {
-            value_write(&m->rows.v[i][c], m->out);
+            (m->tells_stamps && c + 1 == width ? write_stamped : value_write)(&m->rows.v[i][c],
+                                                                              m->out);
             guard_expect(&m->arena, m->out->len);
         }
 }
@@ -345,6 +391,12 @@ bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budge
         if (m->why.len == 0) return true;
         end(m, a->out);
         return false;
+    }
+    /* An index that was dropped or replaced no longer follows its keys, so begin again. */
+    if (unlikely(m->ix->dropped) && !m->matched && !paced_is_running(&m->paced)) {
+        end(m, a->out);
+        a->job = NULL;
+        return true;
     }
     m->out = a->out;
     m->is_borrowed = a->is_borrowed;

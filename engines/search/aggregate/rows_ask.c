@@ -1,5 +1,8 @@
 /* engines/search/aggregate/rows_ask.c: FT.AGGREGATE where it was sent, and FT.CURSOR, which hands out its rows page by page.
- * A cursor holds what the steps have used of each row; the fields that are only shown are read for each page. */
+ * A cursor holds what the steps have used of each row; the fields that are only shown are read for each page.
+ *
+ * If a document has changed by then, a query without a cursor is repeated with whole rows. A
+ * cursor has the changed rows made again, and leaves out those that no longer fit their places. */
 #include <math.h>
 #include <pthread.h>
 #include <stdio.h>
@@ -10,6 +13,8 @@
 #include "engines/search/query/hybrid.h"
 #include "engines/search/rights.h"
 #include "shard/base/limits.h"
+
+#define HYBRID_REPEATS_MAX 3u /* After that, documents that keep changing are left out. */
 
 struct result {
     struct result *next; /* of the cursors */
@@ -25,6 +30,9 @@ struct result {
     struct buf why;
     struct fused *fused; /* NULL: it is FT.AGGREGATE */
     uint32_t page;       /* rows of the reply that is being made */
+    struct bytes counts; /* of the query's words */
+    bool reads_at_match; /* The shards make whole rows. */
+    bool is_outdated;    /* A document that the hybrid query found has changed since. */
     struct rows rows;
     uint64_t total;
     uint32_t at; /* rows that were replied */
@@ -35,6 +43,7 @@ static void result_free(struct result *s)
 {
     buf_free(&s->why);
     if (s->fused != NULL) hits_free(&s->fused->hits);
+    if (s->fused != NULL && s->fused->hybrid != NULL) hybrid_free(s->fused->hybrid);
     arena_free(&s->arena);
     guard_free(&s->guard);
     mem_free(MEM_EXEC, s, sizeof *s);
@@ -197,7 +206,7 @@ static void reply_fused(struct reply *r, const struct result *s, struct value *c
     hybrid_reply_head(r, s->total, count);
     for (uint32_t i = 0; i < count; i++)
         reply_row(r, s->a.last, rows[i]);
-    hybrid_reply_tail(r, s->fused->begin_ns);
+    hybrid_reply_tail(r, s->fused->hybrid->begin_ns);
 }
 
 /* The s->page rows from s->at on, or what is left of them. s is taken. */
@@ -226,11 +235,24 @@ static void reply_page(struct call *c, struct result *s, struct value *const *ro
 
 /* ---- the third question: the fields that are only shown */
 
+/* Returns the key behind a row's columns. Its data is NULL if the shard has put none there. */
+static struct bytes key_of(const struct result *s, const struct value *row)
+{
+    const struct value *key = &row[s->a.first->count];
+    if (key->kind == VALUE_ITEMS) key = key->items;
+    return key->kind == VALUE_TEXT ? key->text : bytes_view(NULL, 0);
+}
+
+static uint32_t stamp_of_row(const struct result *s, const struct value *row)
+{
+    const struct value *key = &row[s->a.first->count];
+    return key->kind == VALUE_ITEMS ? (uint32_t)key->items[1].number : 0;
+}
+
 /* data NULL: the row is whole. */
 static struct bytes late_key(const struct result *s, const struct value *row)
 {
-    const struct value *key = s->a.loads_late ? &row[s->a.first->count] : NULL;
-    return key != NULL && key->kind == VALUE_TEXT ? key->text : bytes_view(NULL, 0);
+    return s->a.loads_late ? key_of(s, row) : bytes_view(NULL, 0);
 }
 
 /* A copy of the row, with the names and values that a shard has loaded. */
@@ -255,35 +277,171 @@ static struct value *complete_row(const struct columns *c, const struct value *r
     return one;
 }
 
-/* A row whose key has gone meanwhile is left out. */
+struct page {
+    struct result *result;
+    struct arena arena;
+    struct value **rows; /* NULL in the place of a row whose document has changed or gone. */
+    uint32_t changed;
+    struct rows made;   /* The changed rows, as the shards have made them again. */
+    struct guard guard; /* It bounds the steps of those rows, which use `values`. */
+    struct arena values;
+};
+
+/* Replies the page unless an error was replied, and frees it. */
+static void end_page(struct call *c, struct page *p, bool ok)
+{
+    uint32_t kept = 0;
+    for (uint32_t i = 0; ok && i < p->result->page; i++)
+        if (p->rows[i] != NULL) p->rows[kept++] = p->rows[i];
+    if (ok)
+        reply_page(c, p->result, p->rows, kept);
+    else
+        result_free(p->result);
+    arena_free(&p->arena);
+    arena_free(&p->values);
+    guard_free(&p->guard);
+    mem_free(MEM_EXEC, p, sizeof *p);
+}
+
+/* Takes a row that was made again through the steps that the shard has left. Returns false if it
+ * is filtered out now, or would be sorted elsewhere. */
+static bool keeps_place(struct page *p, struct value *row, const struct value *was)
+{
+    struct result *s = p->result;
+    for (const struct step *step = s->a.shared; step != NULL; step = step->next)
+        if ((step->kind == STEP_APPLY || step->kind == STEP_FILTER) &&
+            !steps_take(step, step->next, row, &p->values, &s->why))
+            return false;
+    for (const struct step *step = s->a.shared; step != NULL; step = step->next)
+        if (step->kind == STEP_SORT && rows_compare(row, was, step) != 0) return false;
+    return true;
+}
+
+static int by_row_key(const void *a, const void *b, void *result)
+{
+    return bytes_compare(key_of(result, *(struct value *const *)a),
+                         key_of(result, *(struct value *const *)b));
+}
+
+static struct value *find_row(const struct result *s, const struct rows *sorted, struct bytes key)
+{
+    for (uint32_t low = 0, high = sorted->count; low < high;) {
+        uint32_t middle = low + (high - low) / 2;
+        int order = bytes_compare(key, key_of(s, sorted->v[middle]));
+        if (order == 0) return sorted->v[middle];
+        if (order < 0)
+            high = middle;
+        else
+            low = middle + 1;
+    }
+    return NULL;
+}
+
+static void read_rows(const struct result *s, struct reader *r, struct rows *out,
+                      struct arena *arena)
+{
+    uint32_t width = s->a.first->count + 1;
+    for (uint32_t left = read_u32(r); left > 0; left--, pace()) {
+        struct value *one = arena_alloc(arena, width * sizeof *one);
+        for (uint32_t c = 0; c < width; c++)
+            one[c] = value_read(r, arena);
+        rows_add(out, one, arena);
+    }
+}
+
+static void replace_changed(void *page)
+{
+    struct page *p = page;
+    struct result *s = p->result;
+    if (p->made.count > 1) qsort_r(p->made.v, p->made.count, sizeof *p->made.v, by_row_key, s);
+    for (uint32_t i = 0; i < s->page && s->why.len == 0; i++) {
+        const struct value *was = s->rows.v[s->at + i];
+        struct value *row = p->rows[i] == NULL ? find_row(s, &p->made, key_of(s, was)) : NULL;
+        if (row != NULL && stamp_of_row(s, row) != 0 && keeps_place(p, row, was)) p->rows[i] = row;
+    }
+}
+
+static void join_changed(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct page *p = arg;
+    struct result *s = p->result;
+    struct bytes part[ANSWER_PARTS_MAX];
+    bool ok = c->conn != NULL && !totals_failed(c, part, parts, count);
+    for (uint32_t i = 0; ok && i < count; i++) {
+        struct reader r = {part[i].data, part[i].data + part[i].len};
+        (void)read_total(&r);
+        read_rows(s, &r, &p->made, &p->arena);
+    }
+    if (ok && !guard_run(&p->guard, replace_changed, p) && s->why.len == 0)
+        buf_addf(&s->why, "%s", p->guard.why);
+    if (s->why.len > 0) reply_errorf(c->reply, "%.*s", (int)s->why.len, (const char *)s->why.data);
+    end_page(c, p, ok && s->why.len == 0);
+}
+
+static void write_rows_question(struct buf *out, const struct result *s, enum rows_mode mode)
+{
+    question_write(out, ASK_ROWS, s->db, s->argv, s->argc);
+    write_bytes(out, s->counts);
+    if (mode != ROWS_WHOLE) buf_add_byte(out, (uint8_t)mode);
+}
+
+static void ask_changed(struct call *c, struct page *p)
+{
+    const struct result *s = p->result;
+    struct buf question = {.tag = MEM_EXEC};
+    write_rows_question(&question, s, ROWS_OF_KEYS);
+    write_u32(&question, p->changed);
+    for (uint32_t i = 0; i < s->page; i++)
+        if (p->rows[i] == NULL) write_bytes(&question, key_of(s, s->rows.v[s->at + i]));
+    engine_ask(c, &search_engine, buf_bytes(&question), join_changed, p);
+    buf_free(&question);
+}
+
+static void complete_page(struct page *p, const struct bytes *parts, uint32_t count)
+{
+    const struct result *s = p->result;
+    size_t bytes = s->page * sizeof(struct bytes);
+    struct bytes *fields = memset(arena_alloc(&p->arena, bytes), 0, bytes);
+    uint32_t loaded = 0, asked = 0;
+    for (uint32_t i = 0; i < count; i++)
+        for (struct reader r = {parts[i].data, parts[i].data + parts[i].len}; r.at < r.end;) {
+            uint32_t at = read_u32(&r);
+            loaded += fields[at].data == NULL;
+            fields[at] = read_bytes(&r);
+        }
+    for (uint32_t i = 0; i < s->page; i++)
+        p->changed += late_key(s, s->rows.v[s->at + i]).data != NULL;
+    p->changed -= loaded;
+    p->rows = arena_alloc(&p->arena, s->page * sizeof *p->rows);
+    for (uint32_t i = 0; i < s->page; i++) {
+        p->rows[i] = s->rows.v[s->at + i];
+        if (late_key(s, p->rows[i]).data == NULL) continue;
+        struct bytes own = fields[asked++];
+        /* The parts are freed before the changed rows arrive. */
+        if (own.data != NULL && p->changed > 0) own = copy_bytes(own, &p->arena);
+        p->rows[i] = own.data != NULL ? complete_row(s->a.first, p->rows[i], own, &p->arena) : NULL;
+    }
+}
+
+static void repeat_whole(struct call *c, const struct result *s);
+
 static void join_late(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct result *s = arg;
     struct bytes part[ANSWER_PARTS_MAX];
-    struct arena arena;
-    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
-        result_free(s);
+    struct page *p = mem_zalloc(MEM_EXEC, sizeof *p);
+    bool ok = c->conn != NULL && !answers_failed(c, part, parts, count);
+    p->result = s;
+    arena_init(&p->arena);
+    guard_init(&p->guard, s->argv[1]);
+    p->values = (struct arena){.meter = &p->guard.meter};
+    if (ok) complete_page(p, part, count);
+    if (p->changed > 0 && s->a.with_cursor) {
+        ask_changed(c, p);
         return;
     }
-    arena_init(&arena);
-    struct bytes *fields =
-        memset(arena_alloc(&arena, s->page * sizeof *fields), 0, s->page * sizeof *fields);
-    for (uint32_t i = 0; i < count; i++)
-        for (struct reader r = {part[i].data, part[i].data + part[i].len}; r.at < r.end;) {
-            uint32_t at = read_u32(&r);
-            fields[at] = read_bytes(&r);
-        }
-    struct value **rows = arena_alloc(&arena, s->page * sizeof *rows);
-    uint32_t kept = 0, asked = 0;
-    for (uint32_t i = 0; i < s->page; i++) {
-        struct value *row = s->rows.v[s->at + i];
-        if (late_key(s, row).data == NULL)
-            rows[kept++] = row;
-        else if (fields[asked++].data != NULL)
-            rows[kept++] = complete_row(s->a.first, row, fields[asked - 1], &arena);
-    }
-    reply_page(c, s, rows, kept);
-    arena_free(&arena);
+    if (p->changed > 0) repeat_whole(c, s);
+    end_page(c, p, ok && p->changed == 0);
 }
 
 /* As FT.SEARCH asks for the fields of its hits. */
@@ -311,6 +469,9 @@ static void ask_late(struct call *c, struct result *s, uint32_t keys)
     for (uint32_t i = 0; i < s->page; i++)
         if (late_key(s, s->rows.v[s->at + i]).data != NULL)
             write_bytes(&question, late_key(s, s->rows.v[s->at + i]));
+    for (uint32_t i = 0; i < s->page; i++)
+        if (late_key(s, s->rows.v[s->at + i]).data != NULL)
+            write_u32(&question, stamp_of_row(s, s->rows.v[s->at + i]));
     engine_ask(c, &search_engine, buf_bytes(&question), join_late, s);
     buf_free(&question);
 }
@@ -343,28 +504,19 @@ static void reply_some(struct call *c, struct result *s, uint32_t count)
 
 /* ---- the second: rows */
 
-static void read_rows(struct result *s, struct reader *r)
-{
-    uint32_t width = s->a.first->count + 1;
-    for (uint32_t left = read_u32(r); left > 0; left--, pace()) {
-        struct value *one = arena_alloc(&s->arena, width * sizeof *one);
-        for (uint32_t c = 0; c < width; c++)
-            one[c] = value_read(r, &s->arena);
-        rows_add(&s->rows, one, &s->arena);
-    }
-}
-
 static int by_key(const void *a, const void *b)
 {
     pace();
     return bytes_compare(((const struct hit *)a)->key, ((const struct hit *)b)->key);
 }
 
-/* Gives each row its scores, and its rank in the place of a distance. */
+/* Gives each row its scores, and its rank in the place of a distance. Leaves out the rows of documents that have
+ * changed since they were found. */
 static void add_fused(struct result *s)
 {
     const struct columns *c = s->a.first;
     struct hits *hits = &s->fused->hits;
+    uint32_t kept = 0;
     for (uint32_t i = 0; i < hits->count; i++)
         hits->v[i].place = i;
     if (hits->count > 0) qsort(hits->v, hits->count, sizeof *hits->v, by_key);
@@ -373,6 +525,8 @@ static void add_fused(struct result *s)
         const struct hit *one =
             bsearch(&(struct hit){.key = row[1].text}, hits->v, hits->count, sizeof *one, by_key);
         assert(one != NULL);
+        if (one->stamp != 0 && one->stamp != stamp_of_row(s, row)) continue;
+        s->rows.v[kept++] = row;
         row[c->count] = value_number((double)one->place);
         for (uint32_t at = 1; at < c->count; at++)
             for (uint32_t n = 0; n < FUSED_SCORES; n++)
@@ -380,6 +534,8 @@ static void add_fused(struct result *s)
                     row[at] =
                         isnan(one->yields[n]) ? (struct value){0} : value_number(one->yields[n]);
     }
+    s->rows.count = kept;
+    s->is_outdated = kept < hits->count;
 }
 
 /* The k nearest of all shards. */
@@ -404,7 +560,7 @@ static void join_and_run(void *result)
         if (groups != NULL)
             groups_merge(groups, &r);
         else
-            read_rows(s, &r);
+            read_rows(s, &r, &s->rows, &s->arena);
     }
     if (groups != NULL) {
         groups_finish(groups, &s->rows);
@@ -429,6 +585,14 @@ static void refuse(struct call *c, struct result *s)
     result_free(s);
 }
 
+static void repeat_hybrid(struct call *c, struct result *s)
+{
+    struct hybrid *h = s->fused->hybrid;
+    s->fused->hybrid = NULL;
+    result_free(s);
+    hybrid_run_again(c, h);
+}
+
 static void ran(struct call *c, void *result)
 {
     struct result *s = result;
@@ -437,6 +601,8 @@ static void ran(struct call *c, void *result)
         result_free(s);
     else if (s->why.len > 0)
         refuse(c, s);
+    else if (s->is_outdated && s->fused->hybrid->repeats < HYBRID_REPEATS_MAX)
+        repeat_hybrid(c, s);
     else
         reply_some(c, s, s->a.cursor_count);
 }
@@ -478,9 +644,8 @@ static void ask_rows(struct call *c, struct result *s, struct bytes counts)
 {
     struct buf question;
     buf_init(&question, MEM_EXEC);
-    question_write(&question, ASK_ROWS, s->db, s->argv, s->argc);
-    write_bytes(&question, counts);
-    buf_add_byte(&question, 1); /* it can load late */
+    s->counts = counts.len > 0 ? copy_bytes(counts, &s->arena) : counts;
+    write_rows_question(&question, s, s->reads_at_match ? ROWS_WHOLE : ROWS_STAMPED);
     engine_ask(c, &search_engine, buf_bytes(&question), join_rows, s);
     buf_free(&question);
 }
@@ -574,6 +739,15 @@ static void begin(struct call *c, struct result *s)
         ask_count(c, s);
     else
         ask_rows(c, s, bytes_view(NULL, 0));
+}
+
+static void repeat_whole(struct call *c, const struct result *s)
+{
+    struct result *again = result_new(c, s->argv, s->argc);
+    again->db = s->db;
+    again->profile = s->profile;
+    again->reads_at_match = true;
+    begin(c, again);
 }
 
 void search__aggregate(struct call *c, bool profiles)

@@ -10,9 +10,15 @@ static uint64_t hash_of(const void *item)
     return hash_bytes(doc_key(item));
 }
 
+static size_t bytes_for(size_t key_len)
+{
+    size_t bytes = offsetof(struct doc, key) + key_len;
+    return bytes > sizeof(struct doc) ? bytes : sizeof(struct doc);
+}
+
 static size_t doc_bytes(const struct doc *doc)
 {
-    return sizeof *doc + doc->len;
+    return bytes_for(doc->len);
 }
 
 /* ---- pages */
@@ -82,7 +88,7 @@ struct doc *docs_find(const struct docs *d, const struct db_key *key)
 
 struct doc *docs_add(struct docs *d, const struct db_key *key)
 {
-    struct doc *doc = mem_zalloc(MEM_ENGINE, sizeof *doc + key->name.len);
+    struct doc *doc = mem_zalloc(MEM_ENGINE, bytes_for(key->name.len));
     doc->number = doc->first = d->end++;
     doc->slot = key->slot;
     doc->expire_ms = -1;

@@ -13,6 +13,7 @@ struct doc {
     int64_t expire_ms; /* -1: never */
     uint16_t slot;
     uint32_t len;
+    uint32_t stamp; /* Its version: the index's stamp at its last change. It is never 0. */
     uint8_t key[];
 };
 static inline struct bytes doc_key(const struct doc *d)

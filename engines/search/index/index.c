@@ -7,6 +7,8 @@
 #include "engines/search/text/words.h"
 #include "engines/search/vector/inspect.h"
 #include "engines/search/vector/team.h"
+#include "shard/base/clock.h"
+#include "shard/base/hash.h"
 #include "shard/ds/geo.h"
 #include "shard/exec/engines.h"
 
@@ -178,6 +180,7 @@ struct index *index_new(struct engine_host *host, struct definition *def,
     ix->host = host;
     ix->engine = engine;
     ix->def = def;
+    ix->stamp = (uint32_t)clock_ticks();
     buf_init(&ix->error, MEM_ENGINE);
     buf_init(&ix->error_key, MEM_ENGINE);
     arena_init(&ix->scratch);
@@ -201,6 +204,46 @@ bool index_is_abandoned(const struct index *ix)
     return false;
 }
 
+/* ---- Documents that are removed and added again while a query pauses */
+
+static struct bytes removed_key(const void *item)
+{
+    return *(const struct bytes *)item;
+}
+
+static uint64_t removed_hash(const void *item)
+{
+    return hash_bytes(removed_key(item));
+}
+
+static void free_removed(void *ctx, void *item)
+{
+    (void)ctx;
+    mem_free(MEM_EXEC, item, sizeof(struct bytes) + removed_key(item).len);
+}
+
+static bool was_told(const struct reading *r, uint32_t number)
+{
+    return number < r->told_below || docset_has(&r->told, number);
+}
+
+static bool was_removed(const struct reading *r, struct bytes key)
+{
+    return table_find(&r->removed, hash_bytes(key), key, removed_key, NULL) != NULL;
+}
+
+static void drop_doc(struct index *ix, struct doc *doc)
+{
+    for (struct reading *r = ix->readings; r != NULL; r = r->next) {
+        if (!was_told(r, doc->number) || was_removed(r, doc_key(doc))) continue;
+        struct bytes *key = mem_alloc(MEM_EXEC, sizeof *key + doc->len);
+        *key = bytes_view(memcpy(key + 1, doc->key, doc->len), doc->len);
+        if (!table_insert(&r->removed, hash_bytes(*key), key, removed_hash, NULL))
+            mem_die(sizeof *key);
+    }
+    docs_remove(&ix->docs, doc);
+}
+
 void index_end_reading(struct engine_host *host, struct index *ix, struct reading *r)
 {
     struct reading **link = &ix->readings;
@@ -208,6 +251,9 @@ void index_end_reading(struct engine_host *host, struct index *ix, struct readin
         link = &(*link)->next;
     *link = r->next;
     docset_free(&r->told);
+    buf_free(&r->sets);
+    while (r->told_below > 0 && table_drain(&r->removed, UINT32_MAX, free_removed, NULL))
+        continue;
     if (ix->dropped) engine_wake(host); /* it waits to be freed */
 }
 
@@ -378,7 +424,7 @@ static void remove_doc(struct index *ix, struct doc *doc, const struct values *w
 {
     for (uint32_t i = 0; i < ix->def->fields_count; i++)
         remove_value(ix, i, doc, was->v[i]);
-    docs_remove(&ix->docs, doc);
+    drop_doc(ix, doc);
 }
 
 static void note_failure(struct index *ix, const struct doc *doc, uint32_t i, struct bytes v,
@@ -415,7 +461,7 @@ static void give_up(struct index *ix, struct doc *doc, const struct values *was,
         if (j < i) remove_value(ix, j, doc, now->v[j]);
         if (j > i && was != NULL) remove_value(ix, j, doc, was->v[j]);
     }
-    docs_remove(&ix->docs, doc);
+    drop_doc(ix, doc);
 }
 
 static void note_fields(struct doc *doc, const struct values *now, uint32_t fields)
@@ -443,7 +489,10 @@ static bool text_changes(const struct index *ix, const struct values *was, const
 static void follow_doc(struct reading *r, uint32_t old, uint32_t now)
 {
     uint32_t from = old - r->base, to = now - r->base;
-    if (old < r->told_below || docset_has(&r->told, old)) {
+    struct docset **sets = (void *)r->sets.data;
+    for (size_t i = 0; i < r->sets.len / sizeof *sets; i++)
+        if (docset_has(sets[i], old)) docset_add(sets[i], now);
+    if (was_told(r, old)) {
         docset_add(&r->told, now);
     } else if (from < WINDOW_DOCS && to < WINDOW_DOCS) {
         r->found[to / 64] |= (r->found[from / 64] >> from % 64 & 1) << to % 64;
@@ -465,11 +514,20 @@ static void move_doc(struct index *ix, struct doc *doc, struct values *was)
         follow_doc(r, old, doc->number);
 }
 
+static void stamp_doc(struct index *ix, struct doc *doc)
+{
+    if (++ix->stamp == 0) ix->stamp++;
+    doc->stamp = ix->stamp;
+}
+
 static void add_doc(struct index *ix, const struct db_key *key, const struct values *now,
                     int64_t expire_ms)
 {
     struct doc *doc = docs_add(&ix->docs, key);
     const char *why;
+    stamp_doc(ix, doc);
+    for (struct reading *r = ix->readings; r != NULL; r = r->next)
+        if (was_removed(r, key->name)) docset_add(&r->told, doc->number);
     for (uint32_t i = 0; i < ix->def->fields_count; i++)
         if (!put_value(ix, i, doc, now->v[i], &why)) {
             give_up(ix, doc, NULL, now, i, why);
@@ -491,10 +549,14 @@ void index_change(struct index *ix, const struct db_key *key, struct values *was
         remove_doc(ix, doc, was);
         return;
     }
-    if (text_changes(ix, was, now)) move_doc(ix, doc, was);
+    /* A query can test any path of a JSON document, but only the schema's fields of a hash. */
+    bool has_moved = text_changes(ix, was, now);
+    if (has_moved || ix->def->on_json) stamp_doc(ix, doc);
+    if (has_moved) move_doc(ix, doc, was);
     for (uint32_t i = 0; i < ix->def->fields_count; i++) {
         const char *why;
         if (same(was->v[i], now->v[i])) continue;
+        stamp_doc(ix, doc);
         /* A vector takes the place of the old one. */
         if (ix->def->fields[i].kind != FIELD_VECTOR || now->v[i].data == NULL)
             remove_value(ix, i, doc, was->v[i]);

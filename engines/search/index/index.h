@@ -37,6 +37,10 @@ struct reading {
     uint32_t base;                /* the window at hand */
     uint64_t found[WINDOW_WORDS]; /* who matched in it and is still to be told of */
     double *scores;               /* of that window; NULL: nobody asks */
+    /* Pointers to the query's own docsets. A renumbered document stays in them. */
+    struct buf sets;
+    /* The keys of documents that were told of and then removed, in case they are added again. */
+    struct table removed;
 };
 
 struct failures {
@@ -62,7 +66,10 @@ struct index {
     struct buf error, error_key;     /* the last one */
     struct failures *field_failures; /* the same by field; NULL: there were none */
     uint64_t uses;
-    uint64_t changes;     /* of its documents, by writes */
+    uint64_t changes; /* of its documents, by writes */
+    /* Counts the changes that can affect what matches. It begins at an arbitrary number, so that
+     * the stamps of an index differ from those of one that it replaces. */
+    uint32_t stamp;
     struct arena scratch; /* of its filter */
     /* Vectors that were made of JSON. A search holds two at a time, so they take turns. */
     struct arena vectors[2];
@@ -110,6 +117,12 @@ bool index_wants(struct index *ix, uint8_t db, const struct record *r);
  * no more. */
 void index_change(struct index *ix, const struct db_key *key, struct values *was,
                   const struct values *now, int64_t expire_ms);
+/* True if the document has changed since the index had that stamp. */
+static inline bool index_changed_since(const struct index *ix, const struct doc *doc,
+                                       uint32_t stamp)
+{
+    return doc->stamp - stamp - 1 < ix->stamp - stamp;
+}
 /* The values of a field, if the index keeps them; else NULL, as for no field. */
 static inline struct labels *index_labels(const struct index *ix, const struct field *f)
 {

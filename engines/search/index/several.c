@@ -4,6 +4,7 @@
 #include <math.h>
 #include <stdlib.h>
 
+#include "engines/search/index/past.h"
 #include "engines/search/vector/inspect.h"
 
 #define NONE UINT32_MAX
@@ -228,4 +229,18 @@ void field_search_free(struct field_search *f)
     buf_free(&f->hits);
     buf_free(&f->only);
     mem_free(MEM_ENGINE, f, sizeof *f);
+}
+
+float field_distance(const union store *s, const struct doc *doc, struct bytes query,
+                     struct arena *arena)
+{
+    const struct index *ix = s->owner;
+    const struct field *f = &ix->def->fields[s - ix->stores];
+    struct arena_mark mark = arena_mark(arena);
+    struct bytes one, all = document_field(f, index_hash(ix->host, ix, doc), arena);
+    float least = NAN;
+    while (document_next(f, &all, &one))
+        least = fminf(least, vectors_distance(s->vectors, query, one));
+    arena_rewind(arena, mark);
+    return least;
 }

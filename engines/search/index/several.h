@@ -20,5 +20,8 @@ struct field_search *field_search_new(union store *s, const struct vector_query 
 bool field_search_step(struct field_search *f, uint32_t budget_us);
 const struct vector_hit *field_search_hits(const struct field_search *f, uint32_t *count_out);
 void field_search_free(struct field_search *f);
+/* Returns the distance of the document's nearest vector, or NaN if it has none. */
+float field_distance(const union store *s, const struct doc *doc, struct bytes query,
+                     struct arena *arena);
 
 #endif

@@ -22,16 +22,17 @@ static struct db_key read_match(const struct awaited *a, size_t *at, struct wait
     return db_key(a->ix->def->db, bytes_view(a->queue.data + *at - out->key_len, out->key_len));
 }
 
-static bool is_ready(const struct awaited *a, const struct db_key *key)
+static bool is_ready(const struct awaited *a, const struct db_key *key, double score,
+                     double distance)
 {
-    return !a->reads(a->ctx) || engine_prefetch(a->ix->host, key);
+    return !a->reads(a->ctx, key, score, distance) || engine_prefetch(a->ix->host, key);
 }
 
 static void offer(void *awaited, const struct doc *doc, double score, double distance)
 {
     struct awaited *a = awaited;
     struct db_key key = db_key(a->ix->def->db, doc_key(doc));
-    if (a->queue.len == 0 && is_ready(a, &key)) {
+    if (a->queue.len == 0 && is_ready(a, &key, score, distance)) {
         a->take(a->ctx, doc, score, distance);
         return;
     }
@@ -45,21 +46,22 @@ static void read_ahead(struct awaited *a)
     struct waiting_match one;
     for (; a->ahead < READ_AHEAD && a->fetched < a->queue.len; a->ahead++) {
         struct db_key key = read_match(a, &a->fetched, &one);
-        (void)is_ready(a, &key);
+        (void)is_ready(a, &key, one.score, one.distance);
     }
 }
 
 /* Returns true if the queue is empty. */
-static bool take_waiting(struct awaited *a, uint64_t until)
+static bool take_waiting(struct awaited *a, struct match *m, uint64_t until)
 {
     for (uint32_t n = 1; a->taken < a->queue.len; n++) {
         struct waiting_match one;
         size_t end = a->taken;
         struct db_key key = read_match(a, &end, &one);
         read_ahead(a);
-        if (!is_ready(a, &key)) return false;
+        if (!is_ready(a, &key, one.score, one.distance)) return false;
         const struct doc *doc = docs_find(&a->ix->docs, &key);
-        if (doc != NULL) a->take(a->ctx, doc, one.score, one.distance);
+        if (doc != NULL && match_still_holds(m, doc, &one.score, &one.distance))
+            a->take(a->ctx, doc, one.score, one.distance);
         a->taken = end;
         a->ahead--;
         if (n % TAKEN_AT_ONCE == 0 && slice_over(until)) return false;
@@ -74,7 +76,7 @@ bool awaited_step(struct awaited *a, struct match *m, uint64_t until)
     bool may_wait = a->ix->view == NULL && db_tier(engine_shard(a->ix->host)->ks) != NULL;
     if (likely(!may_wait)) return match_step(m, until, a->take, a->ctx);
     a->queue.tag = MEM_EXEC;
-    if (a->queue.len > 0) return !take_waiting(a, until) || !a->matched;
+    if (a->queue.len > 0) return !take_waiting(a, m, until) || !a->matched;
     a->matched = a->matched || !match_step(m, until, offer, a);
     return !a->matched || a->queue.len > 0;
 }

@@ -10,7 +10,8 @@ struct awaited {
     /* The caller sets these four, and the rest starts zeroed. */
     const struct index *ix;
     void (*take)(void *ctx, const struct doc *doc, double score, double distance);
-    bool (*reads)(const void *ctx); /* True if `take` would read the next document. */
+    /* True if `take` would read this document. */
+    bool (*reads)(void *ctx, const struct db_key *key, double score, double distance);
     void *ctx;
     struct buf queue;
     size_t taken, fetched; /* Offsets into the queue. */

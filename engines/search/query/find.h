@@ -2,7 +2,10 @@
  *
  *   1 count   how many documents have each word (scores do not depend on the number of shards)
  *   2 find    the best documents, with what they are sorted by
- *   3 load    the fields of those that are shown */
+ *   3 load    the fields of those that are shown
+ *
+ * If a document has changed or gone between the last two, the search is repeated once, and the
+ * shards then read the fields of each hit in the moment in which it matches. */
 #ifndef MOON_SEARCH_QUERY_FIND_H
 #define MOON_SEARCH_QUERY_FIND_H
 
@@ -11,6 +14,9 @@
 #include "engines/search/query/show.h"
 #include "engines/search/question.h"
 #include "engines/search/search.h"
+
+/* What a shard returns with each hit. The question of a node of an older version names no mode. */
+enum find_mode { FIND_KEYS, FIND_STAMPS, FIND_FIELDS };
 
 /* ---- arguments */
 
@@ -74,6 +80,8 @@ const char *match_why_late(const struct match *m);
 /* `each` is told of every document that matches, in ascending order or the nearest first. True: call again. */
 typedef void match_each(void *ctx, const struct doc *doc, double score, double distance);
 bool match_step(struct match *m, uint64_t until, match_each *each, void *ctx);
+/* For a match that was put aside: judges it again if it has changed, and updates the two numbers. */
+bool match_still_holds(struct match *m, const struct doc *doc, double *score, double *distance);
 /* From now on documents that score no more than this may be only counted, which does not touch their memory. */
 void match_skip_up_to(struct match *m, double score);
 uint64_t match_skipped(const struct match *m);
@@ -138,6 +146,8 @@ struct asking {
     struct profile profile;
     asking_then *then;
     void *arg;
+    struct hybrid *hybrid; /* NULL, or the hybrid query that found `hits`. It is freed with this. */
+    bool reads_at_match;   /* Its hits come with their fields. */
     asking_reply *reply;   /* NULL: that of FT.SEARCH */
     bool names_keys;       /* fields begin with __key */
     bool shows_scores;     /* `yields` are there whatever RETURN says */
@@ -153,7 +163,7 @@ void asking_show_page(struct call *c, struct asking *a); /* … sorted, counted 
 /* FT.SEARCH's reply of RESP2 in either protocol; the caller adds `more` elements. */
 void asking_reply_resp2(struct reply *r, const struct asking *a, const struct bytes *fields,
                         uint32_t more);
-/* As a map. fields: as shards wrote them; data NULL: the key has gone meanwhile. */
+/* Replies the fields, as a shard wrote them, as a map. */
 void asking_reply_fields(struct reply *r, const struct asking *a, const struct hit *one,
                          struct bytes fields);
 

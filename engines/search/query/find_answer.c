@@ -100,6 +100,96 @@ bool answer_count(struct engine_state *e, struct engine_answer *a, uint32_t budg
     return false;
 }
 
+/* ---- The fields that a document shows */
+
+struct showing {
+    struct work *work;
+    const struct definition *def; /* These two are valid for one slice. */
+    struct highlighter *words;
+    struct buf shown, fields;
+};
+
+static void begin_showing(struct showing *w, struct work *work, const struct index *ix)
+{
+    w->work = work;
+    w->def = ix == NULL ? NULL : ix->def;
+    w->words = show_open(&work->find.show, ix, &work->query);
+    w->shown.tag = w->fields.tag = MEM_EXEC;
+}
+
+static void end_showing(struct showing *w)
+{
+    if (w->words != NULL) highlighter_free(w->words);
+    buf_free(&w->shown);
+    buf_free(&w->fields);
+}
+
+static void write_value(struct showing *w, struct bytes name, struct bytes value, struct buf *out)
+{
+    write_bytes(out, show_value(&w->work->find.show, w->words, w->def, name, value, &w->shown));
+}
+
+static bool has_payloads(const struct showing *w)
+{
+    return w->def != NULL && w->def->payload_field.data != NULL;
+}
+
+/* It comes before the fields, as a pair without a name. */
+static void write_payload(struct showing *w, const struct record *r, struct buf *out)
+{
+    struct bytes value = document_show(NULL, r, w->def->payload_field, 2, &w->work->arena);
+    if (value.data == NULL) return;
+    write_bytes(out, bytes_view(NULL, 0));
+    write_bytes(out, value);
+}
+
+static void write_any(void *showing, struct bytes name, struct bytes value)
+{
+    struct showing *w = showing;
+    if (has_payloads(w) && bytes_equal(name, w->def->payload_field)) return;
+    write_bytes(&w->fields, name);
+    write_value(w, name, value, &w->fields);
+}
+
+/* A JSON document comes as one field, so what it was sorted by stands before it. */
+static void write_all(struct showing *w, const struct record *r)
+{
+    const struct find *find = &w->work->find;
+    const struct field *by = w->def != NULL && w->def->on_json && find->sort_by.len > 0
+                                 ? definition_field(w->def, find->sort_by)
+                                 : NULL;
+    struct bytes first,
+        all = by != NULL ? document_field(by, r, &w->work->arena) : bytes_view(NULL, 0);
+    if (by != NULL && by->kind != FIELD_VECTOR && document_next(by, &all, &first))
+        write_any(w, by->name, first);
+    document_show_all(r, find->dialect, write_any, w);
+}
+
+static void write_returned(struct showing *w, const struct record *r, struct buf *out)
+{
+    struct args a = w->work->find.returns;
+    for (struct shown s; find_next_shown(&a, &s);) {
+        write_bytes(out, s.as);
+        write_value(w, s.name,
+                    document_show(w->def, r, s.name, w->work->find.dialect, &w->work->arena), out);
+    }
+}
+
+/* The result is valid until the next call. */
+static struct bytes fields_of(struct showing *w, const struct record *r)
+{
+    const struct find *find = &w->work->find;
+    struct arena_mark mark = arena_mark(&w->work->arena);
+    w->fields.len = 0;
+    if (find->with_payloads && has_payloads(w)) write_payload(w, r, &w->fields);
+    if (find->has_return)
+        write_returned(w, r, &w->fields);
+    else if (!find->no_content)
+        write_all(w, r);
+    arena_rewind(&w->work->arena, mark);
+    return w->fields.len > 0 ? buf_bytes(&w->fields) : BYTES_LIT("");
+}
+
 /* ---- find */
 
 bool find_sorting(const struct find *f, const struct definition *d, const struct query *q,
@@ -137,6 +227,8 @@ struct finding {
     uint32_t yields;
     struct buf text;
     struct awaited awaited;
+    enum find_mode mode;
+    struct showing show;
     bool matched; /* all of them */
     struct paced paced;
     struct buf *out;
@@ -186,27 +278,42 @@ static void raise_bar(struct finding *f)
     if (by == BY_NUMBER) match_set_bar(f->match, f->hits.worst.number, false);
 }
 
+static inline struct hit hit_of(struct finding *f, const struct doc *doc, double score,
+                                double distance)
+{
+    struct hit one = {.place = doc->number,
+                      .key = scope_remove(f->ix->def->scope, doc_key(doc)),
+                      .score = score,
+                      .distance = distance,
+                      .stamp = doc->stamp};
+    if (f->yields > 0) match_yields(f->match, doc, distance, one.yields);
+    if (f->sorting.order.by == BY_NUMBER) one.number = number_of(f, doc, &one);
+    if (f->sorting.order.by == BY_TEXT) one.text = text_of(f, doc);
+    return one;
+}
+
 static void on_match(void *ctx, const struct doc *doc, double score, double distance)
 {
     struct finding *f = ctx;
     f->total++;
-    struct hit one = {.place = doc->number,
-                      .key = scope_remove(f->ix->def->scope, doc_key(doc)),
-                      .score = score,
-                      .distance = distance};
-    if (f->yields > 0) match_yields(f->match, doc, distance, one.yields);
-    if (f->sorting.order.by == BY_NUMBER) one.number = number_of(f, doc, &one);
-    if (f->sorting.order.by == BY_TEXT) one.text = text_of(f, doc);
+    struct hit one = hit_of(f, doc, score, distance);
+    if (unlikely(f->mode == FIND_FIELDS) && hits_want(&f->hits, &one))
+        one.fields = fields_of(&f->show, index_hash(f->e->host, f->ix, doc));
     hits_add(&f->hits, &one);
     raise_bar(f);
 }
 
-static bool reads_documents(const void *finding)
+static bool reads_document(void *finding, const struct db_key *key, double score, double distance)
 {
-    const struct finding *f = finding;
+    struct finding *f = finding;
     const struct field *by = f->sorting.field;
-    return by != NULL && f->sorting.yield == 0 &&
-           (f->sorting.order.by == BY_TEXT || by->unindexed) && index_labels(f->ix, by) == NULL;
+    if (by != NULL && f->sorting.yield == 0 && (f->sorting.order.by == BY_TEXT || by->unindexed) &&
+        index_labels(f->ix, by) == NULL)
+        return true;
+    const struct doc *doc = f->mode == FIND_FIELDS ? docs_find(&f->ix->docs, key) : NULL;
+    if (doc == NULL) return false;
+    struct hit one = hit_of(f, doc, score, distance);
+    return hits_want(&f->hits, &one);
 }
 
 static bool begin_finding(struct finding *f, struct engine_state *e, const struct engine_answer *a)
@@ -219,12 +326,12 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     struct bytes counts = read_bytes(&w->asked.rest);
     w->query.knn.k = read_u32(&w->asked.rest);
     w->query.key_prefix = read_bytes(&w->asked.rest);
+    f->mode = w->asked.rest.at < w->asked.rest.end ? *w->asked.rest.at : FIND_KEYS;
     w->query.hidden_slots = a->hidden_slots;
     /* The views of AS_OF share no graph, and so have no seats in the plan. */
     w->query.plan = w->find.has_as_of ? NULL : a->plan;
     if (!match_open(e->host, f->ix, &w->query, counts, &f->match, &w->why)) return false;
-    f->awaited =
-        (struct awaited){.ix = f->ix, .take = on_match, .reads = reads_documents, .ctx = f};
+    f->awaited = (struct awaited){.ix = f->ix, .take = on_match, .reads = reads_document, .ctx = f};
     match_set_timeout(f->match, w->find.timeout_ms);
     /* A KNN keeps all k hits whatever the page, because other shards may have nearer ones. */
     struct order order = f->sorting.order;
@@ -255,7 +362,7 @@ static void write_found(void *finding)
     write_total(f->out, f->total + match_skipped(f->match));
     write_u32(f->out, match_metric(f->match));
     buf_add_byte(f->out, (uint8_t)f->sorting.order.by);
-    hits_write(&f->hits, f->out);
+    hits_write(&f->hits, f->mode != FIND_KEYS, f->out);
 }
 
 /* True: call again. */
@@ -266,7 +373,9 @@ static bool find_some(struct finding *f, bool may_pace, uint64_t until)
         (void)paced_run(&f->paced, prune, f, until);
         return true;
     }
+    if (f->mode == FIND_FIELDS) begin_showing(&f->show, &f->w, f->ix);
     f->matched = f->matched || !awaited_step(&f->awaited, f->match, until);
+    if (f->mode == FIND_FIELDS) end_showing(&f->show);
     if (!f->matched) return true;
     if (paced_is_running(&f->paced) || f->hits.count > LONG_ITEMS)
         return !may_pace || paced_run(&f->paced, write_found, f, until);
@@ -305,6 +414,12 @@ bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budge
             return false;
         }
     }
+    /* An index that was dropped or replaced no longer follows its keys, so begin again. */
+    if (unlikely(f->ix->dropped) && !f->matched && !paced_is_running(&f->paced)) {
+        end_finding(f, a);
+        a->job = NULL;
+        return true;
+    }
     f->out = a->out;
     bool more = find_some(f, !a->is_borrowed, until);
     if (more && (paced_is_running(&f->paced) || (!a->cancelled && !match_is_late(f->match))))
@@ -319,76 +434,15 @@ bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budge
 struct loading {
     struct work w;
     struct engine_state *e;
-    const struct definition *def; /* read again in each slice */
-    struct highlighter *words;    /* likewise */
-    struct buf shown, *out;
+    struct showing show;
     uint32_t next, count;
+    struct reader stamps; /* One for each key. A node of an older version sends none. */
 };
 
-static void write_value(struct loading *l, struct bytes name, struct bytes value, struct buf *out)
+static void write_loaded(struct loading *l, const struct record *r, struct buf *out)
 {
-    write_bytes(out, show_value(&l->w.find.show, l->words, l->def, name, value, &l->shown));
-}
-
-static bool has_payloads(const struct loading *l)
-{
-    return l->def != NULL && l->def->payload_field.data != NULL;
-}
-
-/* It comes before the fields, as a pair without a name. */
-static void write_payload(struct loading *l, const struct record *r, struct buf *out)
-{
-    struct bytes value = document_show(NULL, r, l->def->payload_field, 2, &l->w.arena);
-    if (value.data == NULL) return;
-    write_bytes(out, bytes_view(NULL, 0));
-    write_bytes(out, value);
-}
-
-static void write_any(void *loading, struct bytes name, struct bytes value)
-{
-    struct loading *l = loading;
-    if (has_payloads(l) && bytes_equal(name, l->def->payload_field)) return;
-    write_bytes(l->out, name);
-    write_value(l, name, value, l->out);
-}
-
-/* A JSON document comes as one field, so what it was sorted by stands before it. */
-static void write_all(struct loading *l, const struct record *r, struct buf *out)
-{
-    const struct find *find = &l->w.find;
-    const struct field *by = l->def != NULL && l->def->on_json && find->sort_by.len > 0
-                                 ? definition_field(l->def, find->sort_by)
-                                 : NULL;
-    struct bytes first, all = by != NULL ? document_field(by, r, &l->w.arena) : bytes_view(NULL, 0);
-    l->out = out;
-    if (by != NULL && by->kind != FIELD_VECTOR && document_next(by, &all, &first))
-        write_any(l, by->name, first);
-    document_show_all(r, find->dialect, write_any, l);
-}
-
-static void write_returned(struct loading *l, const struct record *r, struct buf *out)
-{
-    struct args a = l->w.find.returns;
-    for (struct shown s; find_next_shown(&a, &s);) {
-        write_bytes(out, s.as);
-        write_value(l, s.name, document_show(l->def, r, s.name, l->w.find.dialect, &l->w.arena),
-                    out);
-    }
-}
-
-static void write_fields(struct loading *l, const struct record *r, struct buf *out)
-{
-    struct buf fields = {.tag = MEM_EXEC};
-    struct arena_mark mark = arena_mark(&l->w.arena);
-    if (l->w.find.with_payloads && has_payloads(l)) write_payload(l, r, &fields);
-    if (l->w.find.has_return)
-        write_returned(l, r, &fields);
-    else if (!l->w.find.no_content)
-        write_all(l, r, &fields);
     write_u32(out, l->next);
-    write_bytes(out, buf_bytes(&fields));
-    buf_free(&fields);
-    arena_rewind(&l->w.arena, mark);
+    write_bytes(out, fields_of(&l->show, r));
 }
 
 static void load_past(struct loading *l, const struct db_key *key, struct buf *out)
@@ -397,17 +451,13 @@ static void load_past(struct loading *l, const struct db_key *key, struct buf *o
     const struct index *ix = w->why.len == 0 ? index_of(l->e, w) : NULL;
     struct record *r = ix != NULL ? past_hash(l->e, ix, key, w->find.as_of_ms, &w->why) : NULL;
     if (r == NULL) return;
-    write_fields(l, r, out);
+    write_loaded(l, r, out);
     record_free(r);
 }
 
-static bool is_document(const struct loading *l, const struct record *r)
-{
-    return l->def != NULL ? document_fits(l->def, r) : document_is_type(record_type(r));
-}
-
-/* Only the shard that has the key finds it. */
-static void load_one(struct loading *l, struct bytes name, struct buf *out)
+/* Only the shard that has the key finds it, and only in the version that has matched. */
+static void load_one(struct loading *l, const struct index *ix, struct bytes name, uint32_t stamp,
+                     struct buf *out)
 {
     struct db_key key = db_key(l->w.asked.db, name);
     if (l->w.find.has_as_of) {
@@ -415,8 +465,10 @@ static void load_one(struct loading *l, struct bytes name, struct buf *out)
         return;
     }
     const struct record *r = engine_find(l->e->host, &key);
-    if (r != NULL && is_document(l, r) && !record_expired(r, engine_now_ms(l->e->host)))
-        write_fields(l, r, out);
+    if (r == NULL || record_expired(r, engine_now_ms(l->e->host))) return;
+    if (ix != NULL ? !document_fits(ix->def, r) : !document_is_type(record_type(r))) return;
+    const struct doc *doc = stamp != 0 && ix != NULL ? docs_find(&ix->docs, &key) : NULL;
+    if (stamp == 0 || (doc != NULL && doc->stamp == stamp)) write_loaded(l, r, out);
 }
 
 /* Is the next document in memory? If not it is read together with the few behind it, while the shard serves others. */
@@ -441,27 +493,29 @@ bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budge
     if (l == NULL) {
         a->job = l = mem_zalloc(MEM_EXEC, sizeof *l);
         l->e = e;
-        buf_init(&l->shown, MEM_EXEC);
         bool ok = begin(&l->w, a);
         assert(ok); /* it found them */
         l->count = read_u32(&l->w.asked.rest);
+        l->stamps = l->w.asked.rest;
+        for (uint32_t i = 0; i < l->count; i++)
+            (void)read_bytes(&l->stamps);
         buf_add_byte(a->out, '+');
     }
     const struct index *ix = catalog_look(e, l->w.asked.db, l->w.find.index);
-    l->def = ix == NULL ? NULL : ix->def;
-    l->words = show_open(&l->w.find.show, ix, &l->w.query);
+    begin_showing(&l->show, &l->w, ix);
     struct bytes scope = ix != NULL ? ix->def->scope : scope_of(l->w.find.index);
     bool more = l->next < l->count;
     while (more) {
         if (!next_is_resident(l, scope)) break;
         struct bytes key = scope_add(scope, read_bytes(&l->w.asked.rest), &l->w.arena);
-        if (a->hidden_slots == NULL || !a->hidden_slots[slot_of_key(key)]) load_one(l, key, a->out);
+        uint32_t stamp = l->stamps.at < l->stamps.end ? read_u32(&l->stamps) : 0;
+        if (a->hidden_slots == NULL || !a->hidden_slots[slot_of_key(key)])
+            load_one(l, ix, key, stamp, a->out);
         more = ++l->next < l->count;
         if (l->next % LOADS_AT_ONCE == 0 && slice_over(until)) break;
     }
-    if (l->words != NULL) highlighter_free(l->words);
+    end_showing(&l->show);
     if (more) return true;
-    buf_free(&l->shown);
     end(&l->w, a->out);
     mem_free(MEM_EXEC, l, sizeof *l);
     return false;

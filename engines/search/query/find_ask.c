@@ -2,11 +2,12 @@
 #include <math.h>
 #include <stdio.h>
 
-#include "engines/search/query/find.h"
+#include "engines/search/query/hybrid.h"
 #include "shard/base/limits.h"
 
 void asking_free(struct asking *a)
 {
+    if (a->hybrid != NULL) hybrid_free(a->hybrid);
     hits_free(&a->hits);
     arena_free(&a->arena);
     mem_free(MEM_EXEC, a, sizeof *a);
@@ -85,16 +86,11 @@ static void reply_payload(struct reply *r, struct bytes fields)
         reply_null(r);
 }
 
-/* fields: as a shard wrote them; data NULL: the key has gone meanwhile. */
 void asking_reply_fields(struct reply *r, const struct asking *a, const struct hit *one,
                          struct bytes fields)
 {
     int64_t pairs = 0;
     uint32_t at;
-    if (fields.data == NULL) {
-        reply_null(r);
-        return;
-    }
     struct reply_later later = reply_later(r, '%');
     if (a->find.with_payloads) (void)take_payload(&fields);
     if (a->names_keys) add_pair(r, BYTES_LIT("__key"), one->key, &pairs);
@@ -195,23 +191,67 @@ static void reply_found(struct call *c, const struct asking *a, const struct byt
 
 /* ---- the third question: their fields */
 
+static bool shows_fields(const struct asking *a)
+{
+    return !a->find.no_content || a->find.with_payloads;
+}
+
+/* Replies, leaving out the hits whose fields could not be read. */
+static void reply_loaded(struct call *c, struct asking *a)
+{
+    struct hits *h = &a->hits;
+    struct bytes *fields = arena_alloc(&a->arena, h->count * sizeof *fields + 1);
+    uint32_t kept = 0;
+    for (uint32_t i = 0; i < h->count; i++) {
+        if (h->v[i].fields.data == NULL) continue;
+        fields[kept] = h->v[i].fields;
+        if (kept++ < i) h->v[kept - 1] = h->v[i];
+    }
+    a->total -= h->count - kept;
+    h->count = kept;
+    reply_found(c, a, fields);
+    asking_free(a);
+}
+
+static void search_again(struct call *c, struct asking *a)
+{
+    struct hybrid *hybrid = a->hybrid;
+    if (hybrid != NULL) {
+        a->hybrid = NULL;
+        asking_free(a);
+        hybrid_run_again(c, hybrid);
+        return;
+    }
+    hits_free(&a->hits);
+    a->hits = (struct hits){0};
+    a->total = 0;
+    a->reads_at_match = true;
+    asking_begin(c, a);
+}
+
 static void join_load(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct asking *a = arg;
     struct bytes part[ANSWER_PARTS_MAX];
     profile_note(&a->profile, "Loading time");
-    if (!answers_failed(c, part, parts, count)) {
-        struct bytes *fields = arena_alloc(&a->arena, a->hits.count * sizeof *fields + 1);
-        memset(fields, 0, a->hits.count * sizeof *fields);
-        for (uint32_t i = 0; i < count; i++)
-            for (struct reader r = {part[i].data, part[i].data + part[i].len}; r.at < r.end;) {
-                uint32_t at = read_u32(&r);
-                fields[at] = read_bytes(&r);
-                if (fields[at].data == NULL) fields[at] = BYTES_LIT("");
-            }
-        reply_found(c, a, fields);
+    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
+        asking_free(a);
+        return;
     }
-    asking_free(a);
+    for (uint32_t i = 0; i < count; i++)
+        for (struct reader r = {part[i].data, part[i].data + part[i].len}; r.at < r.end;) {
+            struct hit *one = &a->hits.v[read_u32(&r)];
+            struct bytes fields = read_bytes(&r);
+            if (one->fields.data == NULL)
+                one->fields = fields.data != NULL ? fields : BYTES_LIT("");
+        }
+    bool is_whole = true;
+    for (uint32_t i = 0; i < a->hits.count; i++)
+        is_whole &= a->hits.v[i].fields.data != NULL;
+    if (is_whole || a->reads_at_match || a->find.has_as_of)
+        reply_loaded(c, a);
+    else
+        search_again(c, a);
 }
 
 static void ask_load(struct call *c, struct asking *a)
@@ -222,18 +262,25 @@ static void ask_load(struct call *c, struct asking *a)
     write_u32(&question, a->hits.count);
     for (uint32_t i = 0; i < a->hits.count; i++)
         write_bytes(&question, a->hits.v[i].key);
+    for (uint32_t i = 0; i < a->hits.count; i++)
+        write_u32(&question, a->hits.v[i].stamp);
     engine_ask(c, &search_engine, buf_bytes(&question), join_load, a);
     buf_free(&question);
 }
 
 void asking_show(struct call *c, struct asking *a)
 {
-    if ((!a->find.no_content || a->find.with_payloads) && a->hits.count > 0) {
-        ask_load(c, a);
+    if (!shows_fields(a)) {
+        reply_found(c, a, NULL);
+        asking_free(a);
         return;
     }
-    reply_found(c, a, NULL);
-    asking_free(a);
+    for (uint32_t i = 0; i < a->hits.count; i++)
+        if (a->hits.v[i].fields.data == NULL) {
+            ask_load(c, a);
+            return;
+        }
+    reply_loaded(c, a);
 }
 
 /* ---- the second: who matches */
@@ -321,6 +368,9 @@ static void ask_find(struct call *c, struct asking *a, struct bytes counts)
     write_bytes(&question, counts);
     write_u32(&question, a->query.knn.k); /* commands built on a search may have set these two */
     write_bytes(&question, a->query.key_prefix);
+    buf_add_byte(&question, a->reads_at_match && shows_fields(a) && !a->find.has_as_of
+                                ? FIND_FIELDS
+                                : FIND_STAMPS);
     engine_ask(c, &search_engine, buf_bytes(&question), join_find, a);
     buf_free(&question);
 }

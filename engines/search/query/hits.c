@@ -6,6 +6,8 @@
 #include "engines/paced/paced.h"
 #include "shard/base/assert.h"
 
+#define HAS_STAMPS (1u << 31) /* This is set in the count of hits that are written with stamps. */
+
 /* ---- order */
 
 static int by_double(double a, double b)
@@ -80,6 +82,7 @@ static void copy_texts(struct hits *h, struct hit *one)
 {
     one->key = copy(h, one->key);
     one->text = copy(h, one->text);
+    one->fields = copy(h, one->fields);
 }
 
 void hits_sort(struct hits *h)
@@ -101,9 +104,14 @@ void hits_prune(struct hits *h)
     h->full = true;
 }
 
+bool hits_want(const struct hits *h, const struct hit *one)
+{
+    return h->keep > 0 && (!h->full || hit_compare(one, &h->worst, &h->order) < 0);
+}
+
 void hits_add(struct hits *h, const struct hit *one)
 {
-    if (h->keep == 0 || (h->full && hit_compare(one, &h->worst, &h->order) >= 0)) return;
+    if (!hits_want(h, one)) return;
     if (h->count == h->cap) {
         uint32_t cap = h->cap == 0 ? 16 : h->cap * 2;
         h->v = mem_resize(MEM_EXEC, h->v, h->cap * sizeof *h->v, cap * sizeof *h->v);
@@ -176,9 +184,9 @@ struct bytes read_bytes(struct reader *r)
     return v;
 }
 
-void hits_write(const struct hits *h, struct buf *out)
+void hits_write(const struct hits *h, bool with_stamps, struct buf *out)
 {
-    write_u32(out, h->count);
+    write_u32(out, h->count | (with_stamps ? HAS_STAMPS : 0));
     for (uint32_t i = 0; i < h->count; i++, pace()) {
         const struct hit *one = &h->v[i];
         write_u64(out, one->place);
@@ -188,12 +196,16 @@ void hits_write(const struct hits *h, struct buf *out)
         write_double(out, one->distance);
         write_double(out, one->number);
         buf_add(out, one->yields, sizeof one->yields);
+        if (!with_stamps) continue;
+        write_u32(out, one->stamp);
+        write_bytes(out, one->fields);
     }
 }
 
 void hits_read(struct hits *h, struct reader *r, uint32_t shard)
 {
-    for (uint32_t left = read_u32(r); left > 0; left--, pace()) {
+    uint32_t count = read_u32(r);
+    for (uint32_t left = count & ~HAS_STAMPS; left > 0; left--, pace()) {
         struct hit one;
         one.place = read_u64(r) | (uint64_t)shard << 32;
         one.key = read_bytes(r);
@@ -202,6 +214,8 @@ void hits_read(struct hits *h, struct reader *r, uint32_t shard)
         one.distance = read_double(r);
         one.number = read_double(r);
         take(r, one.yields, sizeof one.yields);
+        one.stamp = count & HAS_STAMPS ? read_u32(r) : 0;
+        one.fields = count & HAS_STAMPS ? read_bytes(r) : bytes_view(NULL, 0);
         hits_add(h, &one);
     }
 }

@@ -21,6 +21,9 @@ struct hit {
     double number;     /* BY_NUMBER; NaN: it has none, and comes last either way */
     struct bytes text; /* BY_TEXT; data NULL: likewise */
     double yields[YIELDS_MAX];
+    uint32_t stamp; /* The version of the document that matched, or 0 if it is not known. */
+    struct bytes
+        fields; /* What that version shows, if it was read with the match. Otherwise data is NULL. */
 };
 int hit_compare(const struct hit *a, const struct hit *b, const struct order *o);
 
@@ -37,6 +40,7 @@ struct hits {
 };
 void hits_init(struct hits *h, struct order order, uint32_t keep);
 void hits_free(struct hits *h);
+bool hits_want(const struct hits *h, const struct hit *one); /* False if it would not be kept. */
 void hits_add(struct hits *h, const struct hit *one);
 /* Twice as many as are wanted: the better half stays. */
 static inline bool hits_are_many(const struct hits *h)
@@ -46,8 +50,8 @@ static inline bool hits_are_many(const struct hits *h)
 void hits_prune(struct hits *h);
 void hits_sort(struct hits *h); /* in order, `keep` at most */
 
-/* From shard to shard. */
-void hits_write(const struct hits *h, struct buf *out);
+/* From shard to shard. Nodes of older versions neither write nor read stamps and fields. */
+void hits_write(const struct hits *h, bool with_stamps, struct buf *out);
 struct reader { /* of what a shard wrote */
     const uint8_t *at, *end;
 };

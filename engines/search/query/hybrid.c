@@ -19,7 +19,9 @@ void hybrid_free(struct hybrid *h)
 
 static int by_key(const void *a, const void *b)
 {
-    return bytes_compare(((const struct hit *)a)->key, ((const struct hit *)b)->key);
+    const struct hit *x = a, *y = b;
+    int order = bytes_compare(x->key, y->key);
+    return order != 0 ? order : (x->place > y->place) - (x->place < y->place);
 }
 
 /* What a place among the hits of a leg is worth. One hit alone keeps its full weight. */
@@ -48,7 +50,8 @@ static struct hit *all_hits(struct hybrid *h, uint32_t *count_out)
     return all;
 }
 
-/* Equal scores go by key, so the order does not depend on the shards. */
+/* Equal scores go by key, so the order does not depend on the shards. A document that
+ * changed between two legs is shown in the version that the later one found. */
 static void fuse(struct hybrid *h, struct hits *out)
 {
     uint32_t count;
@@ -58,6 +61,8 @@ static void fuse(struct hybrid *h, struct hits *out)
         struct hit one = {.place = i, .key = all[i].key, .yields = {0, NAN, NAN, NAN}};
         for (; i < count && bytes_equal(all[i].key, one.key); i++) {
             one.score += all[i].score;
+            one.stamp = all[i].stamp;
+            one.fields = all[i].fields;
             if (h->legs[all[i].place].score_as.len > 0)
                 one.yields[1 + all[i].place] = all[i].number;
         }
@@ -116,22 +121,26 @@ static void reply_search(struct call *c, const struct asking *a, const struct by
     }
 }
 
+/* Writes the option RETURN, unless all fields are shown. Returns the number of arguments, which is
+ * at most h->loads_count + 2. */
+static uint32_t write_return(struct hybrid *h, struct bytes *argv)
+{
+    if (h->loads_all) return 0;
+    char *count = arena_alloc(&h->arena, NUM_I64_TEXT_MAX);
+    argv[0] = BYTES_LIT("RETURN");
+    argv[1] = bytes_view(count, num_format_u64(count, h->loads_count));
+    if (h->loads_count > 0) memcpy(argv + 2, h->loads, h->loads_count * sizeof *argv);
+    return 2 + h->loads_count;
+}
+
 /* The arguments of an FT.SEARCH that shows what was found. */
 static struct asking *new_show(struct call *c, struct hybrid *h)
 {
-    char count[NUM_I64_TEXT_MAX];
-    uint32_t argc = 3, loads = h->loads_count;
-    struct bytes *argv = arena_alloc(&h->arena, (loads + 8) * sizeof *argv);
+    struct bytes *argv = arena_alloc(&h->arena, (h->loads_count + 5) * sizeof *argv);
     argv[0] = BYTES_LIT("FT.SEARCH");
     argv[1] = h->index;
     argv[2] = BYTES_LIT("*");
-    if (!h->loads_all) {
-        argv[argc++] = BYTES_LIT("RETURN");
-        argv[argc++] = bytes_view(count, num_format_u64(count, loads));
-        if (loads > 0) memcpy(argv + argc, h->loads, loads * sizeof *argv);
-        argc += loads;
-    }
-    return asking_new(c, argv, argc);
+    return asking_new(c, argv, 3 + write_return(h, argv + 3));
 }
 
 static void show(struct call *c, struct hybrid *h)
@@ -153,7 +162,8 @@ static void show(struct call *c, struct hybrid *h)
     a->find.offset = h->offset;
     a->find.count = h->count;
     fuse(h, &a->hits);
-    hybrid_free(h);
+    a->hybrid = h;
+    a->reads_at_match = h->repeats > 0;
     asking_show_page(c, a);
 }
 
@@ -201,7 +211,7 @@ static void add_loads(struct command *to, const struct hybrid *h, const struct f
 static void run_steps(struct call *c, struct hybrid *h)
 {
     static_assert(FUSED_SCORES == 1 + LEGS, "as fuse() fills the yields");
-    struct fused f = {.names = {h->score_as}, .begin_ns = h->begin_ns};
+    struct fused f = {.names = {h->score_as}, .hybrid = h};
     for (uint32_t leg = 0; leg < LEGS; leg++)
         f.names[1 + leg] = h->legs[leg].score_as;
     fuse(h, &f.hits);
@@ -222,7 +232,6 @@ static void run_steps(struct call *c, struct hybrid *h)
     add_number(&to, h->offset);
     add_number(&to, h->has_cursor && !h->has_limit ? FIND_RESULTS_MAX : h->count);
     search__aggregate_fused(c, to.argv, to.argc, &f);
-    hybrid_free(h);
 }
 
 /* ---- the legs */
@@ -270,7 +279,8 @@ static struct asking *new_leg(struct call *c, struct hybrid *h, const struct leg
     };
     struct args params = params_with(h->params, leg->vector, &h->arena);
     struct bytes *argv =
-        arena_alloc(&h->arena, sizeof head + sizeof options + (params.count + 1) * sizeof *argv);
+        arena_alloc(&h->arena, sizeof head + sizeof options +
+                                   (params.count + h->loads_count + 3) * sizeof *argv);
     uint32_t argc = COUNT_OF(head);
     memcpy(argv, head, sizeof head);
     for (uint32_t i = 0; i < COUNT_OF(options); i++) {
@@ -279,8 +289,23 @@ static struct asking *new_leg(struct call *c, struct hybrid *h, const struct leg
         argv[argc++] = options[i][1];
     }
     if (h->lenient && h->at == WORDS) argv[argc++] = BYTES_LIT("LENIENT");
+    bool reads_at_match = h->repeats > 0 && h->steps_count == 0;
+    if (reads_at_match) argc += write_return(h, argv + argc);
     memcpy(argv + argc, params.v, params.count * sizeof *argv);
-    return asking_new(c, argv, argc + params.count);
+    struct asking *a = asking_new(c, argv, argc + params.count);
+    if (a != NULL) a->reads_at_match = reads_at_match;
+    return a;
+}
+
+void hybrid_run_again(struct call *c, struct hybrid *h)
+{
+    for (uint32_t leg = 0; leg < LEGS; leg++) {
+        hits_free(&h->legs[leg].hits);
+        h->legs[leg].hits = (struct hits){0};
+    }
+    h->at = 0;
+    h->repeats++;
+    hybrid_run(c, h);
 }
 
 void hybrid_run(struct call *c, struct hybrid *h)

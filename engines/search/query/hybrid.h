@@ -32,6 +32,8 @@ struct hybrid {
     double constant;
     struct leg legs[LEGS];
     uint32_t at; /* the leg that runs */
+    uint32_t
+        repeats; /* How often it has been run again, because a document that it found changed. */
     uint64_t begin_ns;
 };
 #define RANGE_DISTANCE "__d" /* what the query of a radius calls the distance */
@@ -39,6 +41,7 @@ struct hybrid {
 void hybrid_free(struct hybrid *h);
 /* Takes it: runs the legs from h->at on, and replies. */
 void hybrid_run(struct call *c, struct hybrid *h);
+void hybrid_run_again(struct call *c, struct hybrid *h); /* The same, from the first leg. */
 /* The reply of FT.HYBRID, before and behind its `count` rows. */
 void hybrid_reply_head(struct reply *r, uint64_t total, uint32_t count);
 void hybrid_reply_tail(struct reply *r, uint64_t begin_ns);

@@ -1,6 +1,7 @@
 /* engines/search/query/match.c: a query over one index of a shard. First the vectors within a distance, then window after window what
- * matches, then, if it asks for the nearest, these among all that matched. Between two windows it may pause: documents may come
- * and go, which shows or not. */
+ * matches, then, if it asks for the nearest, these among all that matched. It may pause anywhere, and documents may
+ * change meanwhile. One that has changed since it was judged is judged again before it is reported, so a match holds for the
+ * version that the caller sees. */
 #include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -14,6 +15,7 @@
 #include "shard/types/hash.h"
 
 #define TOLD_AT_ONCE 32u /* documents between two looks at the clock */
+#define KNN_TRIES_MAX 3u /* After that, a hit whose vector has moved away keeps its place. */
 
 struct near { /* vectors within a distance */
     struct near *next;
@@ -22,6 +24,9 @@ struct near { /* vectors within a distance */
     struct docset docs;
     struct vector_hit *hits; /* by document: its number now */
     uint32_t count;
+    uint32_t
+        rejudged; /* The number of the document that was last judged again, and its distance. */
+    double distance;
 };
 
 enum stage { IN_NEARS, IN_WINDOWS, IN_NEAREST, OVER };
@@ -39,6 +44,8 @@ struct match {
     bool path_too_costly;
     bool is_plain; /* the score of a document is that of its words */
     enum stage stage;
+    uint32_t began, judged; /* The index's stamps at the start, and for the current window. */
+    uint32_t knn_tries;
     struct near *nears, *near; /* all; the one that is searched */
     uint32_t knn_field;
     struct field_search *search;
@@ -107,10 +114,17 @@ static bool check_blob(const struct field *f, struct bytes blob, struct buf *why
     return false;
 }
 
+static void follow_docs(struct match *m, struct docset *set)
+{
+    m->reading.sets.tag = MEM_EXEC;
+    buf_add(&m->reading.sets, &set, sizeof set);
+}
+
 static void open_keys(struct match *m, struct node *n)
 {
     n->docs = arena_alloc(&m->arena, sizeof *n->docs);
     *n->docs = (struct docset){0};
+    follow_docs(m, n->docs);
     for (uint32_t i = 0; i < n->fields.count; i++) {
         struct db_key key =
             db_key(m->ix->def->db, scope_add(m->ix->def->scope, n->fields.v[i], &m->arena));
@@ -160,8 +174,9 @@ static bool open_leaf(struct match *m, struct node *n, struct buf *why)
         }
         if (!check_blob(f, n->blob, why)) return false;
         n->near = arena_alloc(&m->arena, sizeof *n->near);
-        *n->near = (struct near){.next = m->nears, .node = n, .field = at};
+        *n->near = (struct near){.next = m->nears, .node = n, .field = at, .rejudged = NO_DOC};
         n->docs = &n->near->docs;
+        follow_docs(m, n->docs);
         m->nears = n->near;
         return true;
     } else if (n->kind == NODE_KEYS) {
@@ -490,21 +505,30 @@ static void filter_keys(const struct match *m, struct doc_window *w)
         }
 }
 
+/* Sets the bits of the documents that match in a window, and fills `scores` unless it is NULL. */
+static inline void judge_window(struct match *m, struct doc_window *w, double *scores,
+                                int64_t now_ms)
+{
+    w->scores = m->sparse == NULL ? scores : NULL;
+    if (scores != NULL) memset(scores, 0, WINDOW_DOCS * sizeof *scores);
+    eval(m, m->q->root, w);
+    docs_keep_alive(&m->ix->docs, w->base, now_ms, w->bits);
+    if (filters_keys(m->q)) filter_keys(m, w);
+    if (m->sparse != NULL && !is_empty(w)) {
+        struct doc_window shares = {.base = w->base, .scores = scores};
+        sparse_look(m->sparse, m->q->knn.blob, &shares);
+        for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+            w->bits[i] &= shares.bits[i];
+    }
+}
+
 /* Finds the matches of the current window, without reporting any. */
 static void find_in_window(struct match *m, int64_t now_ms)
 {
     struct reading *r = &m->reading;
-    struct doc_window w = {.base = r->base, .scores = m->sparse == NULL ? r->scores : NULL};
-    if (r->scores != NULL) memset(r->scores, 0, WINDOW_DOCS * sizeof *r->scores);
-    eval(m, m->q->root, &w);
-    docs_keep_alive(&m->ix->docs, w.base, now_ms, w.bits);
-    if (filters_keys(m->q)) filter_keys(m, &w);
-    if (m->sparse != NULL && !is_empty(&w)) {
-        struct doc_window shares = {.base = w.base, .scores = r->scores};
-        sparse_look(m->sparse, m->q->knn.blob, &shares);
-        for (uint32_t i = 0; i < WINDOW_WORDS; i++)
-            w.bits[i] &= shares.bits[i];
-    }
+    struct doc_window w = {.base = r->base};
+    judge_window(m, &w, r->scores, now_ms);
+    m->judged = m->nears == NULL ? m->ix->stamp : m->began;
     struct doc_window told = {.base = w.base};
     docset_look(&r->told, &told);
     for (uint32_t i = 0; i < WINDOW_WORDS; i++)
@@ -526,6 +550,91 @@ static double score_of(const struct match *m, const struct doc *doc, double word
     if (m->q->scoring == TEXT_DISMAX) return words;
     return m->q->scoring == TEXT_BM25STD_TANH ? tanh(words * own / TANH_FACTOR) : words * own;
 }
+
+/* ---- Judging a changed document again */
+
+/* Parts read only forwards, so they are opened again to look at another window. */
+static void rewind_parts(struct match *m, struct node *n)
+{
+    for (; n != NULL; n = n->next) {
+        if (n->part != NULL) {
+            n->part->ops->free(n->part);
+            n->part = NULL;
+            bool opened = open_leaf(m, n, NULL);
+            assert(opened && n->part != NULL); /* It was opened with the same arguments before. */
+        }
+        rewind_parts(m, n->kids);
+    }
+}
+
+static double distance_of(const struct match *m, uint32_t field, float distance)
+{
+    /* A vector is at 0 from itself, not at a rounding error below it. */
+    bool from_zero = m->ix->def->fields[field].vector.metric != VECTOR_IP;
+    return from_zero && distance < 0 ? 0 : (double)distance;
+}
+
+static double measure(struct match *m, uint32_t field, const struct doc *doc, struct bytes blob)
+{
+    return distance_of(m, field, field_distance(&m->ix->stores[field], doc, blob, &m->arena));
+}
+
+static void measure_nears(struct match *m, const struct doc *doc)
+{
+    for (struct near *n = m->nears; n != NULL; n = n->next) {
+        double distance = measure(m, n->field, doc, n->node->blob);
+        bool is_within = distance <= (double)(float)n->node->radius;
+        (is_within ? docset_add : docset_remove)(&n->docs, doc->number);
+        n->rejudged = doc->number;
+        n->distance = is_within ? distance : (double)NAN;
+    }
+}
+
+static COLD bool judge_again(struct match *m, const struct doc *doc, double *score,
+                             double *distance)
+{
+    uint32_t at = doc->number % WINDOW_DOCS;
+    uint64_t among[WINDOW_WORDS] = {0}, bit = UINT64_C(1) << at % 64;
+    struct doc_window w = {.base = doc->number - at, .among = among};
+    double *scores =
+        m->reading.scores != NULL ? mem_alloc(MEM_EXEC, WINDOW_DOCS * sizeof *scores) : NULL;
+    among[at / 64] = bit;
+    measure_nears(m, doc);
+    rewind_parts(m, m->q->root);
+    judge_window(m, &w, scores, index_time_ms(m->host, m->ix));
+    if (m->next != NO_DOC && m->stage == IN_WINDOWS) rewind_parts(m, m->q->root);
+    double words = scores != NULL ? scores[at] : 0;
+    if (scores != NULL) mem_free(MEM_EXEC, scores, WINDOW_DOCS * sizeof *scores);
+    *score = score_of(m, doc, words);
+    *distance = m->sparse != NULL ? 1 - words
+                : m->q->knn.k > 0 ? measure(m, m->knn_field, doc, m->q->knn.blob)
+                                  : 0;
+    return (w.bits[at / 64] & bit) != 0 && !isnan(*distance);
+}
+
+bool match_still_holds(struct match *m, const struct doc *doc, double *score, double *distance)
+{
+    return likely(!index_changed_since(m->ix, doc, m->began)) ||
+           judge_again(m, doc, score, distance);
+}
+
+/* Reports those of 64 documents that have changed since their window was judged, if they still
+ * match. Returns the bits of the others. */
+static COLD uint64_t tell_changed(struct match *m, const struct visit *v, uint32_t at,
+                                  uint64_t bits)
+{
+    for (uint64_t left = bits; left != 0; left &= left - 1) {
+        uint32_t b = (uint32_t)__builtin_ctzll(left);
+        const struct doc *doc = docs_at(&m->ix->docs, m->reading.base + at + b);
+        double score, distance;
+        if (!index_changed_since(m->ix, doc, m->judged)) continue;
+        bits &= ~(UINT64_C(1) << b);
+        if (judge_again(m, doc, &score, &distance)) v->each(v->ctx, doc, score, distance);
+    }
+    return bits;
+}
+
+/* ---- Reporting matches */
 
 /* The 64 documents from `at` on in the window, for the filter of KNN. Most still have their first number and go as one word. */
 static void keep_for_nearest(struct match *m, uint32_t at, uint64_t bits)
@@ -579,10 +688,16 @@ static bool tell_window(struct match *m, const struct visit *v, uint64_t until)
         uint64_t bits = live == NULL ? 0 : r->found[i] & live[i];
         r->told_below = r->base + m->word * 64;
         if (bits == 0) continue;
-        if (m->filter.only != NULL)
+        if (m->filter.only != NULL) {
             keep_for_nearest(m, i * 64, bits);
-        else
-            told += tell_some(m, v, i * 64, bits);
+            continue;
+        }
+        if (unlikely(m->judged != m->ix->stamp) && !isinf(m->skip_score)) {
+            uint64_t unchanged = tell_changed(m, v, i * 64, bits);
+            if (unchanged != bits) told = TOLD_AT_ONCE;
+            bits = unchanged;
+        }
+        told += tell_some(m, v, i * 64, bits);
         if (told < TOLD_AT_ONCE) continue;
         if (slice_over(until)) return true;
         told = 0;
@@ -655,13 +770,6 @@ static int by_doc(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-/* What is equal is at 0, not a rounding error below it. */
-static double distance_of(const struct match *m, uint32_t field, const struct vector_hit *hit)
-{
-    bool from_zero = m->ix->def->fields[field].vector.metric != VECTOR_IP;
-    return from_zero && hit->distance < 0 ? 0 : (double)hit->distance;
-}
-
 static void end_near(struct match *m, struct near *n)
 {
     uint32_t count;
@@ -671,7 +779,7 @@ static void end_near(struct match *m, struct near *n)
         const struct doc *doc = docs_by_first(&m->ix->docs, hits[i].doc);
         if (doc == NULL) continue;
         n->hits[n->count++] =
-            (struct vector_hit){doc->number, (float)distance_of(m, n->field, &hits[i])};
+            (struct vector_hit){doc->number, (float)distance_of(m, n->field, hits[i].distance)};
         docset_add(&n->docs, doc->number);
     }
     qsort(n->hits, n->count, sizeof *n->hits, by_doc);
@@ -694,6 +802,29 @@ static bool do_nears(struct match *m, uint64_t until)
     return false;
 }
 
+/* Returns false if changes have spoilt the hits of the KNN: one has left the filter, or its vector
+ * has moved away. Those that have left are taken out of the filter. */
+static COLD bool hits_hold(struct match *m, const struct vector_hit *hits, uint32_t count)
+{
+    bool may_repeat = m->knn_tries++ < KNN_TRIES_MAX, hold = true;
+    for (uint32_t i = 0; i < count; i++) {
+        const struct doc *doc = docs_by_first(&m->ix->docs, hits[i].doc);
+        double score, found = distance_of(m, m->knn_field, hits[i].distance), distance = found;
+        if (doc != NULL && match_still_holds(m, doc, &score, &distance)) {
+            hold &= !may_repeat || distance <= found;
+            continue;
+        }
+        uint64_t bit = UINT64_C(1) << hits[i].doc % 64;
+        bool is_in_filter =
+            hits[i].doc < m->filter.docs && (m->filter.only[hits[i].doc / 64] & bit);
+        hold &= !may_repeat && !is_in_filter;
+        if (!is_in_filter) continue;
+        m->filter.only[hits[i].doc / 64] &= ~bit;
+        m->filter.count--;
+    }
+    return hold;
+}
+
 static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
 {
     if (m->search == NULL) {
@@ -710,15 +841,18 @@ static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
         if (slice_over(until)) return true;
     uint32_t count;
     const struct vector_hit *hits = field_search_hits(m->search, &count);
-    for (uint32_t i = 0; i < count; i++) {
+    bool hold = likely(m->began == m->ix->stamp) || hits_hold(m, hits, count);
+    for (uint32_t i = 0; hold && i < count; i++) {
         const struct doc *doc = docs_by_first(&m->ix->docs, hits[i].doc);
-        double score = m->only_scores != NULL ? (double)m->only_scores[hits[i].doc] : 0;
-        if (doc != NULL)
-            v->each(v->ctx, doc, score_of(m, doc, score), distance_of(m, m->knn_field, &hits[i]));
+        if (doc == NULL) continue;
+        double words = m->only_scores != NULL ? (double)m->only_scores[hits[i].doc] : 0;
+        double score = score_of(m, doc, words);
+        double distance = distance_of(m, m->knn_field, hits[i].distance);
+        if (match_still_holds(m, doc, &score, &distance)) v->each(v->ctx, doc, score, distance);
     }
     field_search_free(m->search);
     m->search = NULL;
-    return false;
+    return !hold && !plan_repeat_knn(m->q->plan);
 }
 
 /* ---- distances with names */
@@ -755,6 +889,7 @@ uint32_t match_yield_names(struct query *q, struct arena *arena, struct bytes na
 
 static double distance_in(const struct near *n, uint32_t number)
 {
+    if (n != NULL && n->rejudged == number) return n->distance;
     struct vector_hit key = {.doc = number};
     const struct vector_hit *hit =
         n == NULL || n->count == 0 ? NULL : bsearch(&key, n->hits, n->count, sizeof key, by_doc);
@@ -929,6 +1064,7 @@ bool match_open(struct engine_host *host, struct index *ix, struct query *q, str
     m->word = WINDOW_WORDS;
     m->ix = ix;
     m->q = q;
+    m->began = ix->stamp;
     m->skip_score = NAN;
     m->is_plain = ix->def->score == 1 && ix->def->score_field.data == NULL &&
                   q->scoring != TEXT_DOCSCORE && q->scoring != TEXT_BM25STD_TANH;

@@ -275,6 +275,7 @@ void search__expanded_find(struct call *c, struct asking *reply)
     struct asking *a = asking_new(c, reply->argv, reply->argc);
     assert(a != NULL); /* the same arguments were read before */
     hits_init(&reply->hits, (struct order){.by = BY_TEXT}, FIND_RESULTS_MAX); /* never sorted */
+    a->reads_at_match = reply->reads_at_match = true;
     a->then = start_from;
     a->arg = navigation_new(
         reply, (struct navigation){.expands = true, .hops = f->expand_hops, .graph = f->graph});

@@ -7,6 +7,8 @@
 #include "engines/search/aggregate/rows.h"
 
 #define WALKS_MAX 4u /* For one KNN. After that, all shards scan. */
+/* After so many rounds the shards stop sharing their KNN, and each repeats its own if it must. */
+#define SHARED_ROUNDS_MAX (WALKS_MAX + 2)
 
 /* ---- filters */
 
@@ -152,13 +154,24 @@ struct vector_query plan_near_query(const struct plan *p, const struct node *nea
                                  .plan = is_planned ? p->nears[near->number] : NULL};
 }
 
+static bool shares_knn(const struct plan *p)
+{
+    return p != NULL && p->knn != NULL && p->round < SHARED_ROUNDS_MAX;
+}
+
+bool plan_repeat_knn(struct plan *p)
+{
+    if (shares_knn(p)) p->again = true;
+    return shares_knn(p);
+}
+
 struct vector_query plan_knn_query(const struct plan *p, const struct index *ix, uint32_t field,
                                    const struct knn *knn)
 {
     return (struct vector_query){.blob = knn->blob,
                                  .k = knn->k,
                                  .ef = knn->ef != 0 ? knn->ef : ix->def->fields[field].vector.ef,
-                                 .plan = p != NULL ? p->knn : NULL};
+                                 .plan = shares_knn(p) ? p->knn : NULL};
 }
 
 /* ---- the step before a round */

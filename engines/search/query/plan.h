@@ -51,6 +51,9 @@ uint32_t plan_number_nears(struct node *n, uint32_t next);
 struct vector_query plan_near_query(const struct plan *p, const struct node *near);
 struct vector_query plan_knn_query(const struct plan *p, const struct index *ix, uint32_t field,
                                    const struct knn *knn);
+/* Asks for another round, because this shard's hits have changed since they were shared. Returns
+ * false if nothing is shared, so that the shard must search again by itself. */
+bool plan_repeat_knn(struct plan *p);
 /* True if there will be another round, so that this shard need not search now. */
 bool plan_waits_for_filters(struct plan *p, const struct vectors *v, const struct vector_query *q);
 /* Both move the bitmap. Taking returns false if this shard has left none, or its index has changed since. */

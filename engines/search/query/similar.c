@@ -43,7 +43,7 @@ struct asking *similar_new(struct call *c, uint32_t first, similar_option *own, 
     if (reply == NULL) return NULL;
     reply->find.count = seen.count; /* all that are found, unless LIMIT says less */
     reply->reply = reply_similar;
-    reply->shows_scores = true;
+    reply->shows_scores = reply->reads_at_match = true;
     reply->yields[0] = BYTES_LIT(ANY_SCORE);
     reply->yields_count = 1;
     hits_init(&reply->hits, (struct order){.by = BY_DISTANCE}, FIND_RESULTS_MAX);
@@ -72,6 +72,7 @@ struct asking *similar_search(struct call *c, struct asking *reply, struct bytes
     if (alias.len > 0) reply->yields[0] = copy_bytes(alias, &reply->arena);
     a->find.offset = 0; /* LIMIT is for the reply */
     a->find.count = FIND_RESULTS_MAX;
+    a->reads_at_match = true;
     a->then = then;
     a->arg = arg;
     return a;

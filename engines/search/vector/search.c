@@ -303,6 +303,17 @@ static void measure_one(struct vector_search *s, const struct fetched *c)
     if (!s->ranged) lower_bar(s, &s->best);
 }
 
+float vectors_distance(const struct vectors *v, struct bytes query, struct bytes blob)
+{
+    const struct vector_opts *o = &v->opts;
+    double norm, *x = mem_alloc(MEM_ENGINE, o->dim * sizeof *x);
+    float distance = NAN;
+    if (blob.len == query.len && blob_read(o->type, o->dim, query, x, &norm) == RC_OK)
+        distance = blob_distance(v->codec.kernels, o->metric, o->type, o->dim, x, norm, blob.data);
+    mem_free(MEM_ENGINE, x, o->dim * sizeof *x);
+    return distance;
+}
+
 static void finish(struct vector_search *s)
 {
     nearest_sort(&s->best);

@@ -60,6 +60,8 @@ struct vector_hit {
     uint32_t doc;
     float distance; /* COSINE 1 - cos, L2 its square, IP 1 - product: the nearest has the least */
 };
+/* Returns the exact distance between two blobs, or NaN if one is no vector of this kind. */
+float vectors_distance(const struct vectors *v, struct bytes query, struct bytes blob);
 struct vector_plan;
 struct vector_query {
     struct bytes blob; /* borrowed for the call */

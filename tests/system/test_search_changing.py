@@ -1,0 +1,120 @@
+"""While documents change, a search returns only versions that match it, in their order, and no page is short."""
+import itertools
+import random
+import struct
+import threading
+
+import pytest
+
+from moonlib.contents import pairs_of
+from moonlib.server import start_moon
+from moonlib.together import client_of, together
+
+STABLE, HOT, PAGE = 3000, 12, 10
+SCHEMA = ("SCHEMA", "t", "TEXT", "n", "NUMERIC", "status", "TAG", "v", "VECTOR", "HNSW", 6, "TYPE", "FLOAT32", "DIM", 2, "DISTANCE_METRIC", "L2")
+ORIGIN = ("PARAMS", 2, "b", bytes(8))
+
+
+def document(key, n, status, text=None):
+    """A document is at the distance n * n from the origin."""
+    return ("HSET", key, "n", n, "status", status, "v", struct.pack("<2f", n, 0), "copy", n, *(("t", text) if text else ()))
+
+
+def change_hot_documents(client, rng):
+    """Hot documents come first in every order while they are closed, and sometimes while they are open."""
+    commands = []
+    for _ in range(40):
+        key, status = f"hot{rng.randrange(HOT)}", rng.choice(["open", "closed"])
+        write = document(key, rng.randrange(0, 50) if status == "closed" else rng.randrange(50, 150), status,
+                         rng.choice([None, None, f"word other{rng.randrange(3)}"]))
+        commands += [("MULTI",), ("DEL", key), write, ("EXEC",)] if rng.random() < 0.2 else [write]
+    client.pipeline(commands)
+
+
+def hits(reply):
+    assert len(set(reply[1::2])) == len(reply[1::2])
+    return [pairs_of(fields) for fields in reply[2::2]]
+
+
+def check(documents, count=PAGE, is_sorted=True):
+    assert len(documents) == count
+    numbers = [int(one["n"]) for one in documents]
+    assert not is_sorted or numbers == sorted(numbers)
+    for one, n in zip(documents, numbers):
+        assert (one["status"], int(one["copy"])) == (b"open", n) and float(one.get("distance", n * n)) == n * n
+
+
+def sorted_page(c):
+    check(hits(c.call("FT.SEARCH", "i", "@status:{open}", "SORTBY", "n")))
+
+
+def nearest(c):
+    check(hits(c.call("FT.SEARCH", "i", "@status:{open}=>[KNN 10 @v $b AS distance]", *ORIGIN)))
+    reply = c.call("FT.SEARCH", "i", "@status:{open}=>[KNN 10 @v $b AS distance]", "RETURN", 1, "distance", *ORIGIN)
+    assert len(hits(reply)) == PAGE and all(float(one["distance"]) >= 50 * 50 for one in hits(reply))
+
+
+def within_radius(c):
+    query = "@status:{open} @v:[VECTOR_RANGE 20000 $b]=>{$YIELD_DISTANCE_AS: distance}"
+    check(hits(c.call("FT.SEARCH", "i", query, "SORTBY", "distance", *ORIGIN)))
+
+
+def rows(c):
+    check([pairs_of(row) for row in c.call("FT.AGGREGATE", "i", "@status:{open}", "LOAD", "*", "SORTBY", 1, "@n", "MAX", PAGE)[1:]])
+
+
+def groups(c):
+    reply = c.call("FT.AGGREGATE", "i", "@status:{open}", "GROUPBY", 1, "@status", "REDUCE", "MIN", 1, "@n", "AS", "least")
+    assert len(reply) == 2 and reply[1][1] == b"open" and int(reply[1][3]) >= 50
+
+
+def hybrid(c):
+    query = ("FT.HYBRID", "i", "SEARCH", "@status:{open} @n:[0 120]", "VSIM", "@v", "$b", "FILTER", "@status:{open}", "LOAD", "*")
+    for steps in [(), ("APPLY", "1", "AS", "one")]:
+        check([pairs_of(row) for row in c.call(*query, *steps, *ORIGIN)[3]], is_sorted=False)
+
+
+def similar(c):
+    check(hits(c.call("FT.CACHESEARCH", "i", "none", "@status:{open}=>[KNN 10 @v $b AS distance]", "THRESHOLD", 0, *ORIGIN)))
+
+
+@pytest.fixture(name="node", scope="module", params=[1, 3])
+def fixture_node(request):
+    with start_moon(shards=request.param) as node, node.client() as c:
+        c.call("FT.CREATE", "i", *SCHEMA)
+        c.pipeline([document(f"d{i}", 100 + i, "open", "word") for i in range(STABLE)])
+        yield node
+
+
+@pytest.mark.parametrize("search", [sorted_page, nearest, within_radius, rows, groups, hybrid, similar])
+@pytest.mark.parametrize("rounds", [60, pytest.param(3000, marks=pytest.mark.full)])
+def test_what_is_returned_matches(node, search, rounds):
+    done = threading.Event()
+
+    def write(client):
+        rng = random.Random(rounds)
+        while not done.is_set():
+            change_hot_documents(client, rng)
+
+    def read(client):
+        try:
+            for _ in range(rounds):
+                search(client)
+        finally:
+            done.set()
+
+    together(client_of(node, write), client_of(node, read))
+
+
+@pytest.mark.parametrize("order", [(), ("SORTBY", 1, "@n", "MAX", 100)])
+def test_a_cursor_judges_changed_documents_again(order):
+    with start_moon(shards=2) as node, node.client() as c:
+        c.call("FT.CREATE", "i", *SCHEMA)
+        c.pipeline([document(f"d{i}", i, "open", "word") for i in range(30)])
+        page, cursor = c.call("FT.AGGREGATE", "i", "word @status:{open}", "LOAD", "*", *order, "WITHCURSOR", "COUNT", 1)
+        closed, reworded, moved, deleted = itertools.islice((i for i in range(5, 30) if i != int(pairs_of(page[1])["n"])), 4)
+        c.pipeline([("HSET", f"d{closed}", "status", "closed"), ("HSET", f"d{reworded}", "t", "new word"), document(f"d{moved}", 77, "open"),
+                    ("DEL", f"d{deleted}")])
+        found = [pairs_of(row) for row in page[1:] + c.call("FT.CURSOR", "READ", "i", cursor, "COUNT", 100)[0][1:]]
+        check(found, 27 if order else 28, is_sorted=bool(order))
+        assert [int(one["n"]) for one in found if one["t"] == b"new word"] == [reworded]
