@@ -144,7 +144,7 @@ static bool add_entity(struct blob *b)
 }
 
 /* Nodes without properties would take no bytes, so a blob cannot say how many it has. */
-static bool add_blob(struct gctx *c, struct bytes bytes, bool has_edges)
+bool graph__add_bulk_blob(struct gctx *c, struct bytes bytes, bool has_edges)
 {
     struct blob b = {.c = c, .rest = bytes, .has_edges = has_edges};
     if (!read_header(&b)) return false;
@@ -176,7 +176,7 @@ static bool add_batch(struct gargs *a, struct greply *out)
     int64_t edge_blobs = gargs_integer(a, "the number of relation blobs", 0, a->argc);
     for (int64_t i = 0; i < node_blobs + edge_blobs; i++) {
         struct bytes blob = gargs_text(a, "a blob");
-        if (a->c->failed || !add_blob(a->c, blob, i >= node_blobs)) return false;
+        if (a->c->failed || !graph__add_bulk_blob(a->c, blob, i >= node_blobs)) return false;
     }
     if (!gargs_end(a) || !has_made(a->c, GRAPH_NODES_CREATED, nodes) ||
         !has_made(a->c, GRAPH_EDGES_CREATED, edges))

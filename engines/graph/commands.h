@@ -20,6 +20,8 @@ struct graph_value *graph__require(struct exec *x);
 cmd_run graph__run_query, graph__run_explain, graph__run_profile;
 cmd_run graph__run_addnode, graph__run_addedge, graph__run_get, graph__run_del, graph__run_setprop,
     graph__run_constraint, graph__run_invalidate, graph__run_bulk;
+/* Adds the nodes or the edges of one blob of GRAPH.BULK to the transaction. */
+bool graph__add_bulk_blob(struct gctx *c, struct bytes bytes, bool has_edges);
 cmd_run graph__run_neighbors, graph__run_degree, graph__run_vsearch, graph__run_hybrid;
 cmd_run graph__run_create, graph__run_delete, graph__run_copy, graph__run_info, graph__run_memory,
     graph__run_slowlog;
