@@ -7,6 +7,7 @@ import pytest
 from cypher import Graph
 from moonlib.resp import ReplyError
 from moonlib.server import start_moon
+from moonlib.workspaces import Workspace
 
 
 def value(v):
@@ -43,6 +44,27 @@ def test_batches_survive_a_kill(tmp_path):
         assert Graph(client).rows(CONTENT) == [
             [["Person", "Author"], {"name": "Ada", "born": 1815, "height": 1.65, "alive": False, "works": ["Notes", [1, 2]]}, "KNOWS", {"since": 1833}, 1],
             [["Person", "Author"], {"name": "Käthe", "alive": True, "works": []}, "KNOWS", {}, 0]]
+
+
+@pytest.mark.parametrize("way", ["multi", "script", "txn", "workspace"])
+def test_batches_in_transactions_and_workspaces_survive_a_kill(tmp_path, way):
+    batch = ("GRAPH.BULK", "people", "BEGIN", 2, 2, 1, 1, PEOPLE, KNOWS)
+    requests = {"multi": [("MULTI",), ("SET", "k", 1), batch, ("EXEC",)],
+                "script": [("EVAL", "return redis.call(unpack(ARGV))", 0, *batch)],
+                "txn": [("TXN", "BEGIN"), ("SET", "k", 1), batch, ("TXN", "COMMIT")],
+                "workspace": [batch]}[way]
+    settings = {"appendonly": "yes", "folder": str(tmp_path), "args": ["--appendfsync", "always"]}
+    with start_moon(shards=4, **settings) as node:
+        workspace = Workspace(node) if way == "workspace" else None
+        client = workspace.client(resp=3) if workspace else node.client(resp=3)
+        for request in requests:
+            client.call(*request)
+        before = Graph(client, "people").rows(CONTENT)
+        assert len(before) == 2
+        node.kill()
+    with start_moon(shards=3, **settings) as node:
+        client = workspace.client(node, resp=3) if workspace else node.client(resp=3)
+        assert Graph(client, "people").rows(CONTENT) == before
 
 
 def test_only_the_first_batch_creates_the_graph(g):

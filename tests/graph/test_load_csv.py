@@ -86,6 +86,17 @@ def test_only_regular_files_beneath_the_folder_are_read(site):
     assert g.client.call_raw("CONFIG", "SET", "graph-import-folder", "/").startswith(b"-")
 
 
+def test_it_runs_in_multi_scripts_and_txn(site):
+    node, _, folder = site
+    (folder / "f.csv").write_bytes(b"name\nAda\nGrace\n")
+    query = ("GRAPH.QUERY", "inside", MAPS.replace("RETURN row", "CREATE (:Person {name: row.name})"))
+    with node.client(resp=3) as client:
+        for request in [("MULTI",), query, ("EXEC",), ("EVAL", "return redis.call(unpack(ARGV))", 0, *query),
+                        ("TXN", "BEGIN"), query, ("TXN", "COMMIT"), ("TXN", "BEGIN"), query, ("TXN", "ABORT")]:
+            client.call(*request)
+        assert Graph(client, "inside").rows("MATCH (p) RETURN p.name, count(p) ORDER BY p.name") == [["Ada", 3], ["Grace", 3]]
+
+
 def test_it_is_off_without_a_folder(g):
     with pytest.raises(ReplyError, match="graph-import-folder"):
         g.rows(LISTS)
