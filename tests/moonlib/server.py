@@ -203,17 +203,21 @@ def start(argv_of, folder, port, host="127.0.0.1"):
 THREADS = os.environ.get("MOON_TEST_THREADS", "all")
 
 
-def start_moon(shards=1, io=None, args=(), folder=None, port=None, appendonly="no", host="127.0.0.1", prefix=(), binary=None):
+def start_moon(shards=1, io=None, args=(), folder=None, port=None, appendonly="no", host="127.0.0.1", prefix=(), binary=None,
+               default_admin_port=False):
     """Moon on 127.0.0.1, or on a host of network.py with its prefix; `io`: epoll, uring or None for what it chooses (or MOON_TEST_IO says).
-    MOON_TEST_ARGS: settings for every node. Clients are dealt to all threads in turn, so that a light load crosses them too."""
+    MOON_TEST_ARGS: settings for every node. Clients are dealt to all threads in turn, so that a light load crosses them too.
+    The admin port is closed unless the test names one or asks for the default, because all lanes would compete for 9100."""
     io = io or os.environ.get("MOON_TEST_IO")
     thrown_away = folder is None and appendonly == "no" and not {"--save", "--config"} & set(map(str, args))  # no dump at its end
+    has_admin_port = default_admin_port or {"--admin-port", "--config"} & set(map(str, args))
 
     def argv(chosen, where):
         return [*prefix, binary or moon_binary(), "--port", str(chosen), "--bind", host, "--dir", where,
                 "--shards", str(shards), "--appendonly", appendonly,
                 *(["--shard-threads", THREADS] if int(shards) > 1 and binary is None else []),
                 *(["--io", io] if io else []), *(["--save", ""] if thrown_away else []),
+                *([] if has_admin_port else ["--admin-port", "0"]),
                 *os.environ.get("MOON_TEST_ARGS", "").split(), *map(str, args)]
 
     return start(argv, folder, port, host)

@@ -309,12 +309,12 @@ def test_a_scraper_needs_only_info_or_nothing(locked):
 def in_a_network_of_its_own():
     """There 9100 is free, and an address that is not loopback is ours."""
     subprocess.run("ip link set lo up && ip address add 192.0.2.1/32 dev lo", shell=True, check=True)
-    with start_moon() as first, start_moon() as second:
+    with start_moon(default_admin_port=True) as first, start_moon(default_admin_port=True) as second:
         assert f"tcp_port:{first.port}" in Admin(9100).call("INFO", "server")
         assert "--admin-port" in second.log_tail()
         with pytest.raises(ConnectionRefusedError):
             Admin(9100, "192.0.2.1").ask("/healthz")
-    with start_moon(args=["--admin-bind", "192.0.2.1", "--enable-debug-command", "local"]) as node:
+    with start_moon(args=["--admin-bind", "192.0.2.1", "--enable-debug-command", "local"], default_admin_port=True) as node:
         far = Admin(9100, "192.0.2.1")
         for headers in ({}, basic("default", "any")):
             assert "admin-protected-mode" in far.ask("/api/v1/command", PING, headers).body["error"]
