@@ -1,6 +1,5 @@
 """What a storm runs on: a node with its replicas, or a cluster. A world draws its settings, has events, and compares its copies."""
 import contextlib
-import os
 import random
 import re
 import secrets
@@ -9,6 +8,7 @@ import sys
 from pathlib import Path
 
 from clients import LEDGER_DB, errors_in
+from copies import DEBUG, Archive, Sink, moonctl
 from digest import as_captured, as_redis_holds, at_rest, differences, digest, services
 from grammar import TAGS, Table
 from moonlib import groups
@@ -19,20 +19,13 @@ from moonlib.group_replication import caught_up
 from moonlib.offload import ALL_COLD, limit_memory
 from moonlib.psync import catch_up, follow, info, is_up
 from moonlib.resp import Client
-from moonlib.server import ROOT, start_moon, start_oracle
+from moonlib.server import moonctl_binary, start_moon, start_oracle
+from moonlib.setups import FULL
 from moonlib.together import until
 from recipes import HOUR_MS, SCHEMA
 
-MOONCTL = os.environ.get("MOONCTL_BIN") or os.path.join(ROOT, "build", "release", "moonctl")
-DEBUG = ["--enable-debug-command", "yes"]
 REFUSED = re.compile("was not applied|== CRITICAL ==")  # How Moon and Redis log a command of the primary that failed.
 SHARDS = (1, 2, 3, 4, 16)
-
-
-def run(*argv):
-    done = subprocess.run(list(map(str, argv)), capture_output=True, text=True, check=False, timeout=300, stdin=subprocess.DEVNULL)
-    assert done.returncode == 0, f"{argv}: {done.stdout}{done.stderr}"
-    return done.stdout
 
 
 class World(contextlib.ExitStack):
@@ -71,6 +64,17 @@ class World(contextlib.ExitStack):
         client.call("TEMPORAL.RETAIN", "s:", HOUR_MS)
         return client.call("WS", "CREATE", "tenant", self.rng.choice(("TAGGED", "SPREAD")))
 
+    def start_copies(self, port):
+        continuous = FULL and self.rng.random() < 0.6
+        self.settings["continuous copies"] = continuous
+        self.archive, self.sink = Archive(self, port, continuous), Sink(self, port, continuous and self.rng.random() < 0.6)
+
+    def compare_copies(self, wanted, databases):
+        self.expect(as_captured(wanted), as_captured(contents(self.sink.finished(), databases)), "in the copy by CDC:")
+        with self.archive.restored(self.rng.choice(SHARDS)) as target:
+            found = digest(target.client(), databases)
+        self.expect(wanted, {name: found[name] for name in found if name in wanted or not name.startswith("services/")}, "after a restore:")
+
     def keeps_ledger(self):
         return self.settings["policy"] != "allkeys-lru"
 
@@ -94,6 +98,7 @@ class NodeWorld(World):
         self.workspace = self.define(self.node.client())
         if self.rng.random() < 0.3:  # Once change capture is in use, RENAME is logged in another way.
             self.node.client().call("CDC.SLOT", "CREATE", "storm")
+        self.start_copies(self.node.port)
 
     def print_replica_logs(self, failure, *_):
         for replica in (self.replica, self.redis) if failure else ():
@@ -154,11 +159,11 @@ class NodeWorld(World):
             for client in clients:
                 client.check_ledger(*(int(wanted.get(f"{LEDGER_DB}/{key}", {"value": 0})["value"]) for key in client.ledger))
         self.compare_replicas(wanted)
-        backup = run(MOONCTL, "backup", "create", self.folder / "backups", "-p", self.node.port).split()[-1]
-        self.compare_captured(wanted)
+        backup = moonctl("backup", "create", self.folder / "backups", "-p", self.node.port).split()[-1]
+        self.compare_copies(wanted, LEDGER_DB + 1)
         self.kill()
         self.expect(wanted, self.read(self.node), "after a restart:")
-        run(MOONCTL, "backup", "restore", backup, self.folder / "restored", *self.key_file)
+        moonctl("backup", "restore", backup, self.folder / "restored", *self.key_file)
         with self.start_node(self.rng.choice(SHARDS), "restored") as restored:
             self.expect(wanted, self.read(restored), "in the backup:")
 
@@ -170,12 +175,6 @@ class NodeWorld(World):
             self.faults += [line for line in Path(replica.log_path).read_text(errors="replace").splitlines() if REFUSED.search(line)][:3]
         self.expect(wanted, self.read(self.replica), "on the replica:")
         self.expect(as_redis_holds(wanted), as_redis_holds(contents(self.redis.client(), LEDGER_DB + 1)), "on redis-server:")
-
-    def compare_captured(self, wanted):
-        with start_moon(shards=2, args=DEBUG) as sink:
-            run(sys.executable, f"{ROOT}/cli/examples/cdc_sink.py", *(f"redis://127.0.0.1:{node.port}" for node in (self.node, sink)), "--once")
-            sink.client().call("CONFIG", "SET", "import-mode", "no")
-            self.expect(as_captured(wanted), as_captured(contents(sink.client(), LEDGER_DB + 1)), "in the copy by CDC:")
 
 
 class ClusterWorld(World):
@@ -194,6 +193,7 @@ class ClusterWorld(World):
         self.cluster.wait_ok()
         self.table = Table(self.cluster.nodes[0].client(resp=3))
         self.workspace = self.define(groups.serving(self.groups[0]).client())
+        self.start_copies(self.cluster.nodes[0].port)
 
     def connect(self, rng):
         return Client(rng.choice(self.cluster.nodes).port)
@@ -217,7 +217,7 @@ class ClusterWorld(World):
         target = groups.serving(self.rng.choice(self.groups))
         slot = target.call("CLUSTER", "KEYSLOT", self.rng.choice(TAGS))
         # It fails if a group has not yet recovered from the last event; then the slot stays.
-        subprocess.run([MOONCTL, "slots", "move", str(slot), "--to", f"127.0.0.1:{target.port}", "-p", str(target.port), "--yes"],
+        subprocess.run([moonctl_binary(), "slots", "move", str(slot), "--to", f"127.0.0.1:{target.port}", "-p", str(target.port), "--yes"],
                        capture_output=True, check=False, timeout=300, stdin=subprocess.DEVNULL)
 
     def read(self, node):
@@ -244,6 +244,7 @@ class ClusterWorld(World):
             self.expect(own, self.read(replica), "on the replica:")
         all_agree(self.cluster.nodes)
         served = self.read_services()
+        self.compare_copies({**wanted, "services/0": served}, 1)
         for event in (self.move_slot, self.kill, self.hand_over):
             event()
         soon(self.cluster.is_settled)
