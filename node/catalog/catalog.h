@@ -13,6 +13,10 @@ bool catalog_takes(const struct conn *c, const struct request *rq);
  * the catalog. The request then needs no slot and no primary. */
 void catalog_take(struct request *rq);
 
+/* Returns true if this node has just become a primary and is still bringing its libraries up to
+ * date. A call of a function must then be postponed. */
+bool catalog_functions_lag(const struct worker *w);
+
 /* Says which commands MULTI may queue after a definition. The definition takes effect only after
  * the transaction has run, so commands that would depend on it are refused. */
 enum catalog_followers { FOLLOWERS_ANY, FOLLOWERS_WRITES, FOLLOWERS_DEFINITIONS };

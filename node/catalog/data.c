@@ -21,6 +21,7 @@
 /* After this many failed rounds the node reports a failure and retries once a second. */
 #define ROUNDS_AT_ONCE 3u
 #define RETRY_MS 900u
+#define LAG_MS_MAX 5000u /* A new primary postpones calls of functions for at most this long. */
 
 enum role { ROLE_WAITS, ROLE_IS_LOADING, ROLE_FOLLOWS, ROLE_APPLIES };
 
@@ -31,7 +32,7 @@ static struct {
     enum { MERGE_DONE, MERGE_DUE, MERGE_RUNS } merge;
     uint64_t reached; /* The generation that has been applied. */
     uint32_t rounds;  /* Consecutive rounds that did not reach their target. */
-    uint64_t retry_at_ms;
+    uint64_t retry_at_ms, role_ms;
     char error[200];
     /* The remaining fields describe the round of commands in flight. */
     struct flow_link *link;
@@ -40,6 +41,8 @@ static struct {
     bool is_exact; /* The node will match `target` once the commands have run. */
 } data;
 static atomic_bool takes_commands;
+/* This primary has applied the definitions since it began to serve, or has given up waiting. */
+static atomic_bool is_current;
 
 static enum role role_of(const struct worker *w)
 {
@@ -59,6 +62,12 @@ bool data__is_due(const struct worker *w)
 bool data__takes_commands(void)
 {
     return takes_commands;
+}
+
+bool catalog_functions_lag(const struct worker *w)
+{
+    return !is_current && w->map->level >= CATALOG_LEVEL && !node.stopping &&
+           role_of(w) == ROLE_APPLIES;
 }
 
 static void forget(void)
@@ -109,6 +118,7 @@ static void arrive(const struct defs *target)
     forget();
     data.have = held;
     data.reached = target->generation;
+    is_current = true;
     data.rounds = 0;
 }
 
@@ -216,6 +226,8 @@ static void take_role(const struct worker *w)
     if (role == data.role && same_cluster) return;
     if (!same_cluster) data.reached = 0;
     data.role = role;
+    data.role_ms = catalog__now_ms();
+    is_current = false;
     data.cluster = catalog__wanted->cluster;
     data.merge = MERGE_DONE;
     data.rounds = 0;
@@ -229,6 +241,9 @@ void data__go_on(struct worker *w)
     static const struct change_kind merge = {.plan = plan_merge, .is_data = true};
     take_role(w);
     if (data.link != NULL) read_replies();
+    if (data.role == ROLE_APPLIES &&
+        (data.rounds >= ROUNDS_AT_ONCE || catalog__now_ms() - data.role_ms >= LAG_MS_MAX))
+        is_current = true;
     if (!catalog__wanted->confirmed || !topo_cluster_equal(w->map->cluster_id, data.cluster))
         return;
     if (!memory__has_merged(MERGED_USERS)) return;

@@ -300,6 +300,10 @@ bool proxy_admit(struct conn *c, struct request *rq)
     if (!direct && !may_follow_definitions(c, rq)) return false;
     enum proxy_verdict verdict = direct ? PROXY_LOCAL : proxy__route(c, rq);
     if (verdict != PROXY_LOCAL) return verdict == PROXY_QUEUE;
+    if (unlikely(rq->spec->traits & TRAIT_CALLS_FUNCTION) && catalog_functions_lag(c->worker)) {
+        flow_postpone(c);
+        return false;
+    }
     if (is_served_here(c, rq)) return admit_locally(c, rq);
     /* Fence a peer, so that the requests it sent after the refused one are refused too. */
     if (conn_is_peer(c) && c->skip_batch != c->worker->batch_id) proxy__of(c)->peer.fenced = true;

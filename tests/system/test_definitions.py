@@ -13,7 +13,7 @@ from moonlib.groups import hand_over, in_sync
 from moonlib.resp import Disconnected, ReplyError
 from moonlib.server import ROOT, start_moon
 from moonlib.setups import FULL
-from moonlib.together import together
+from moonlib.together import together, until
 
 
 @pytest.fixture(scope="module")
@@ -169,6 +169,23 @@ def test_they_outlast_restarts_and_reach_nodes_that_were_away():
         assert all_agree(cluster.nodes) == expected
         assert all_agree([cluster.add(), cluster.add(away)]) == expected
         assert away.info()["definitions_aside"] == "0"
+
+
+def test_a_restarted_primary_never_calls_a_replaced_function():
+    def version(number):
+        return f"#!lua name=lib\nredis.register_function('version', function() return {number} end)"
+
+    with start_cluster(primaries=3, shards=2, appendonly="yes") as cluster:
+        first, last = cluster.primaries[0], cluster.primaries[2]
+        cluster.wait_ok()
+        first.call("FUNCTION", "LOAD", version(0))
+        for number in range(1, 20 if FULL else 4):
+            last.stop()
+            soon(lambda number=number: not first.error("FUNCTION", "LOAD", "REPLACE", version(number)))
+            last.start()
+            calls = [("FCALL", "version", 1, "a")] * 50
+            answers = until(lambda calls=calls: [a for a in last.connection.pipeline(calls) if not isinstance(a, ReplyError)], pause=0)
+            assert set(answers) == {number}
 
 
 def test_a_replica_that_takes_over_goes_on():
