@@ -5,6 +5,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "cli/agent.h"
 #include "cli/members.h"
 #include "cli/output.h"
 #include "shard/base/clock.h"
@@ -194,6 +195,24 @@ static void check_member(const struct members *members, struct member *m, struct
                       "%s has none", m->address);
 }
 
+/* Reports what the node's agent has found in the whole cluster. Each finding has the form
+ * "fact: advice". */
+static void check_agent(struct peer *node)
+{
+    const struct resp_value *problems = agent_problems(node);
+    for (uint32_t i = 0; i < problems->count; i++) {
+        const struct resp_value *row = &problems->items[i];
+        struct bytes kind = fields_get(row, "kind")->text,
+                     advice = fields_get(row, "problem")->text;
+        bool is_outage = bytes_is(kind, "unserved") || bytes_is(kind, "hangs");
+        struct bytes fact = fields_cut(&advice, ':');
+        if (advice.len > 0) advice = bytes_view(advice.data + 1, advice.len - 1);
+        doctor_report(cli_keep(kind), is_outage ? VERDICT_PROBLEM : VERDICT_WARNING,
+                      cli_keep(advice), "%.*s: %.*s", BYTES_ARG(fields_get(row, "node")->text),
+                      BYTES_ARG(fact));
+    }
+}
+
 static enum cli_exit examine(struct peer *node, bool strict)
 {
     struct bytes info = peer_info(node);
@@ -206,6 +225,7 @@ static enum cli_exit examine(struct peer *node, bool strict)
     EACH_MEMBER (m, &members) {
         check_member(&members, m, fields_text(info, "moon_version"));
     }
+    if (members.cluster) check_agent(node);
     check_node(info);
     check_access(node, settings);
     check_cluster(info, settings);

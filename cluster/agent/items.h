@@ -34,6 +34,7 @@ enum agent_action {
     AGENT_ASSIGN_SLOTS = 8, /* Give unowned slots to a group. */
     AGENT_MOVE_SLOTS = 9,
     AGENT_MOVE_LOAD = 10, /* Move slots to balance data size or load. */
+    AGENT_TAKE_OVER = 11, /* The node succeeds a lost primary, although it is not in sync. */
 };
 
 struct agent_job {

@@ -47,7 +47,7 @@ static bool may_leave(const struct agent_node *n)
 
 static bool can_hold(const struct agent_node *n, const struct agent_group *g)
 {
-    if (!n->fit || !agent_stays(n)) return false;
+    if (!n->fit || !agent_stays(n) || (n->kept_for != NULL && n->kept_for != g)) return false;
     if (g->mode == TOPO_SYNC_FSYNC && (n->vitals->flags & VITALS_PERSISTENT) == 0) return false;
     return n->vitals->memory_max_bytes == 0 ||
            g->bytes_per_slot * g->slots <= (double)n->vitals->memory_max_bytes;
@@ -172,6 +172,41 @@ static struct agent_step fill_groups(const struct agent_view *v)
     return step;
 }
 
+/* ---- Rules for groups whose only complete copy was on a disk that is lost. */
+
+static bool had_no_keys(const struct agent_node *n)
+{
+    return n->vitals != NULL && n->vitals->keys == 0 && (n->vitals->flags & VITALS_LOADING) == 0;
+}
+
+/* A successor shows that a node's process has ended and that its data directory was replaced. A
+ * member that is merely down may come back with the data. */
+bool agent_may_revive(const struct agent_group *g)
+{
+    if (g->primary->successor == NULL) return false;
+    EACH_MEMBER_OF (m, g) {
+        if (m->standing != TOPO_OUTSIDE && m->successor == NULL) return false;
+    }
+    return g->mode == TOPO_ASYNC || had_no_keys(g->primary);
+}
+
+/* If the primary had keys, an operator gets replace-after to bring its disk back. */
+static struct agent_step revive_groups(const struct agent_view *v)
+{
+    EACH_GROUP (g, v) {
+        if (g->slots == 0 || !agent_may_revive(g)) continue;
+        const char *reason = had_no_keys(g->primary)
+                                 ? "its primary lost its disk before it had any keys"
+                                 : "its primary lost its disk, with writes that no replica has";
+        struct agent_node *n = agent_fullest_replica(g);
+        if (n != NULL && agent_is_stranded(g) && (had_no_keys(g->primary) || g->primary->overdue))
+            return node_step(AGENT_TAKE_OVER, n, g, reason);
+        n = n == NULL && g->members < TOPOLOGY_MEMBERS_MAX ? best_newcomer(v, g) : NULL;
+        if (n != NULL) return node_step(AGENT_ADD_REPLICA, n, g, reason);
+    }
+    return NOTHING;
+}
+
 /* ---- Rules for nodes that are leaving or surplus. */
 
 static struct agent_node *heir_of(const struct agent_group *g)
@@ -290,7 +325,8 @@ bool agent_mode_is_possible(const struct agent_step *step)
 static struct agent_step set_modes(const struct agent_view *v)
 {
     EACH_GROUP (g, v) {
-        struct agent_step step = g->primary != NULL ? agent_wanted_mode(v, g) : NOTHING;
+        struct agent_step step =
+            g->primary != NULL && g->primary->alive ? agent_wanted_mode(v, g) : NOTHING;
         if (step.action != AGENT_WAIT && agent_mode_is_possible(&step)) return step;
     }
     return NOTHING;
@@ -362,9 +398,9 @@ struct agent_step agent_plan(const struct agent_view *v)
     static const struct {
         struct agent_step (*next)(const struct agent_view *v);
         bool repairs;
-    } rules[] = {{forget_the_gone, true},      {fill_groups, true},  {set_modes, false},
-                 {relieve_the_leaving, false}, {trim_groups, false}, {spread_groups, false},
-                 {agent_plan_slots, false}};
+    } rules[] = {{revive_groups, true},  {forget_the_gone, true},      {fill_groups, true},
+                 {set_modes, false},     {relieve_the_leaving, false}, {trim_groups, false},
+                 {spread_groups, false}, {agent_plan_slots, false}};
     struct agent_step step = NOTHING;
     for (size_t i = 0; i < COUNT_OF(rules) && step.action == AGENT_WAIT; i++)
         if (rules[i].repairs || !only_repairs(v)) step = rules[i].next(v);

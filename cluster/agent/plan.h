@@ -24,6 +24,9 @@ struct agent_step agent_plan_slots(const struct agent_view *v);
  * it. */
 struct agent_step agent_wanted_mode(const struct agent_view *v, struct agent_group *g);
 bool agent_mode_is_possible(const struct agent_step *step);
+/* Returns true if a stranded group may go on without its primary's data, at the latest after
+ * replace-after, without asking an operator. */
+bool agent_may_revive(const struct agent_group *g);
 
 /* ---- Describing a step and carrying it out (step.c). */
 

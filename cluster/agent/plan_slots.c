@@ -163,10 +163,12 @@ static struct agent_step assign_unowned(const struct agent_view *v, const struct
                                .reason = "they have no owner"};
 }
 
+/* A group with too few nodes for its min-in-sync does not count, because it may be waiting for
+ * the nodes of the group that is being drained. */
 static bool all_are_ready(const struct agent_view *v)
 {
     EACH_GROUP (g, v) {
-        if (g->wanted && !is_ready(g)) return false;
+        if (g->wanted && g->staying >= g->min_isr && !is_ready(g)) return false;
     }
     return true;
 }

@@ -24,6 +24,7 @@ void agent_step_describe(const struct agent_step *s, struct buf *out)
         buf_addf(out, "make %s a replica of %s", node.text, primary.text);
         break;
     case AGENT_PROMOTE:
+    case AGENT_TAKE_OVER:
         buf_addf(out, "let %s take over from %s", node.text, primary.text);
         break;
     case AGENT_RELEASE:
@@ -59,6 +60,12 @@ static void change_group(struct agent_node *n, struct agent_group *to)
     n->group = to;
     n->in_sync = to != NULL;
     n->standing = to != NULL ? TOPO_IN_SYNC : TOPO_OUTSIDE;
+}
+
+static void leave_in_sync_set(struct agent_node *n)
+{
+    n->in_sync = false;
+    n->standing = TOPO_OUTSIDE;
 }
 
 static void assume_spare(struct agent_view *v, struct agent_node *n)
@@ -101,6 +108,15 @@ void agent_step_assume(struct agent_view *v, const struct agent_step *s)
         break;
     case AGENT_ADD_REPLICA:
         change_group(s->node, s->group);
+        /* A replica of a primary that is down cannot catch up. */
+        if (!s->group->primary->alive) leave_in_sync_set(s->node);
+        break;
+    case AGENT_TAKE_OVER:
+        EACH_MEMBER_OF (m, s->group) {
+            leave_in_sync_set(m);
+        }
+        change_group(s->node, s->group);
+        s->group->primary = s->node;
         break;
     case AGENT_PROMOTE:
         s->group->primary = s->node;
@@ -173,6 +189,7 @@ void agent_step_entry(const struct agent_view *v, const struct agent_step *s, st
     case AGENT_WAIT:
     case AGENT_FORGET:
     case AGENT_PROMOTE:
+    case AGENT_TAKE_OVER:
     case AGENT_LEAVE:
         e->type = 0;
         break;

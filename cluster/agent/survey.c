@@ -7,6 +7,8 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "cluster/agent/plan.h"
+
 #define FAILURES_TOLD 3u /* A job is reported once it has failed this often. */
 
 struct survey {
@@ -76,6 +78,7 @@ static void survey_copies(struct survey *s, const struct agent_group *g)
     if (copies < s->counts.copies_min) s->counts.copies_min = copies;
     if (copies >= wanted) return;
     s->counts.groups_short++;
+    if (agent_is_stranded(g)) return;
     tell(s, g->primary, "replicas", "its group has %u of %u copies in sync: %s", copies, wanted,
          g->staying >= wanted ? "a replica is down or still catching up"
          : v->shape.primaries != 0
@@ -83,10 +86,31 @@ static void survey_copies(struct survey *s, const struct agent_group *g)
              : "give it a replica, by CLUSTER REPLICATE or `moonctl cluster set`");
 }
 
+static void survey_stranded(struct survey *s, const struct agent_group *g)
+{
+    const struct agent_node *primary = g->primary, *replica = agent_fullest_replica(g);
+    bool revives = s->view->has_shape && !s->view->shape.paused && agent_may_revive(g);
+    char step[400];
+    if (replica != NULL)
+        (void)snprintf(step, sizeof step, "CLUSTER FAILOVER TAKEOVER on %s",
+                       agent_address_of(&replica->topo->info).text);
+    else
+        (void)snprintf(step, sizeof step, "CLUSTER FORGET %s%s%s",
+                       topo_id_hex(primary->topo->info.id).text,
+                       g->members > 1 ? ", after its replicas" : "",
+                       s->view->shape.primaries == 0 ? ", then assign its slots" : "");
+    tell(s, primary, "unserved",
+         "its %u slots are not served, because it %s and no replica is in sync: start it with its "
+         "data directory, or give up the writes that only it had: %s%s",
+         g->slots, primary->successor != NULL ? "came back empty" : "is down", step,
+         revives ? ". The agent gives them up after replace-after" : "");
+}
+
 static void survey_group(struct survey *s, const struct agent_group *g)
 {
     const struct agent_shape *shape = &s->view->shape;
     const char *place = shared_place(s->view, g);
+    if (agent_is_stranded(g)) survey_stranded(s, g);
     survey_copies(s, g);
     s->counts.groups_in_one_place += place != NULL;
     if (place != NULL)

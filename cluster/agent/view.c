@@ -52,17 +52,18 @@ static struct agent_node describe_node(const struct agent_view *v, const struct 
     const struct node_vitals *vitals = current ? seen.vitals : NULL;
     bool leaving = agent_item(v->topology, agent_leave_name(topo->info.id).text) != NULL;
     bool alive = seen.alive && !topo->down;
-    return (struct agent_node){
-        .topo = topo,
-        .vitals = vitals,
-        .place = place_of(&topo->info, seen.vitals),
-        .alive = alive,
-        .fit = alive && vitals != NULL && (vitals->flags & (VITALS_SICK | VITALS_LOADING)) == 0,
-        .gone = topo->down && !seen.alive &&
-                (leaving || seen.silent_ms >= v->shape.replace_after_s * UINT64_C(1000)),
-        .leaving = leaving,
-        .witness = (topo->info.flags & TOPO_NODE_WITNESS) != 0,
-        .room_bytes = room_of(vitals)};
+    bool overdue = seen.silent_ms >= v->shape.replace_after_s * UINT64_C(1000);
+    return (struct agent_node){.topo = topo,
+                               .vitals = vitals,
+                               .place = place_of(&topo->info, seen.vitals),
+                               .alive = alive,
+                               .fit = alive && vitals != NULL &&
+                                      (vitals->flags & (VITALS_SICK | VITALS_LOADING)) == 0,
+                               .gone = topo->down && !seen.alive && (leaving || overdue),
+                               .overdue = overdue,
+                               .leaving = leaving,
+                               .witness = (topo->info.flags & TOPO_NODE_WITNESS) != 0,
+                               .room_bytes = room_of(vitals)};
 }
 
 bool agent_same_name(const struct topo_node_info *a, const struct topo_node_info *b)
@@ -133,6 +134,35 @@ static void describe_group(struct agent_view *v, struct agent_group *g,
     v->unowned_slots -= g->slots;
 }
 
+static void keep_namesakes(const struct agent_view *v)
+{
+    EACH_GROUP (g, v) {
+        struct agent_node *n =
+            g->slots > 0 && !g->primary->alive ? find_successor(v, g->primary) : NULL;
+        if (n != NULL) n->kept_for = g;
+    }
+}
+
+bool agent_is_stranded(const struct agent_group *g)
+{
+    if (g->slots == 0 || !g->primary->topo->down) return false;
+    EACH_MEMBER_OF (m, g) {
+        if (m->alive && m->standing != TOPO_OUTSIDE) return false;
+    }
+    return true;
+}
+
+struct agent_node *agent_fullest_replica(const struct agent_group *g)
+{
+    struct agent_node *best = NULL;
+    EACH_MEMBER_OF (m, g) {
+        if (m->alive && m->vitals != NULL && !m->witness &&
+            (best == NULL || m->vitals->offset > best->vitals->offset))
+            best = m;
+    }
+    return best;
+}
+
 static void find_resting(struct agent_view *v, uint64_t now_us)
 {
     struct wire_pool pool;
@@ -182,7 +212,7 @@ static uint64_t rank_of(const struct agent_view *v, const struct agent_group *g)
         uint64_t intact = TOPOLOGY_MEMBERS_MAX - g->leaving;
         return UINT64_C(1) << 40 | (uint64_t)whole << 32 | (whole ? intact : 0) << 16 | g->slots;
     }
-    if (p == NULL || !p->fit || !agent_stays(p)) return 0;
+    if (p == NULL || !p->fit || !agent_stays(p) || p->kept_for != NULL) return 0;
     /* Keys on a node without slots are stale leftovers, which would reappear if it got slots. */
     if (g->members == 1 && !g->moving && p->vitals->keys > 0) return 0;
     return (uint64_t)g->moving << 16 | g->staying;
@@ -259,6 +289,7 @@ void agent_view_build(struct agent_view *v, const struct topology *t,
     describe_nodes(v, senses);
     for (uint32_t i = 0; i < v->groups_count; i++)
         describe_group(v, &v->groups[i], topology_group_at(t, i));
+    keep_namesakes(v);
     find_resting(v, senses->now_us);
     agent_view_count(v);
 }

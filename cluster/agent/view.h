@@ -16,6 +16,8 @@ struct agent_node {
     struct agent_group *group; /* NULL if the node is in no group. */
     /* If this node is silent: a newer node with the same host and port, or NULL. */
     struct agent_node *successor;
+    /* If this node has the name of a silent primary: that primary's group, which may need it. */
+    const struct agent_group *kept_for;
     uint8_t standing; /* The node's enum topo_standing in the topology. */
     bool in_sync;     /* The node is in the in-sync set in its current incarnation. */
     bool alive;
@@ -23,6 +25,7 @@ struct agent_node {
     /* The node counts as lost for good: it has a successor, or it is down and is either leaving
      * or has been silent for the shape's replace-after time. */
     bool gone;
+    bool overdue; /* The node has been silent for the shape's replace-after time. */
     bool leaving, witness;
     uint64_t room_bytes;     /* The memory that the node has free below 90% of its maxmemory. */
     struct agent_node *next; /* The next member of the same group. */
@@ -87,6 +90,11 @@ static inline bool agent_stays(const struct agent_node *n)
 {
     return !n->gone && !n->leaving && !n->witness;
 }
+/* Returns true if the group's slots are unserved and no failover will change that: its primary is
+ * down, and no live member has all acknowledged writes. */
+bool agent_is_stranded(const struct agent_group *g);
+/* Returns the group's live replica with the most data, or NULL. */
+struct agent_node *agent_fullest_replica(const struct agent_group *g);
 static inline uint32_t agent_copies(const struct agent_view *v)
 {
     return v->shape.replicas + 1;

@@ -1,7 +1,7 @@
 /* node/agent/jobs.c: carries out the planner's steps, on the control thread. The Raft leader
  * asks the planner for a step, records it as a job, and then carries it out. A step is done when
- * the planner no longer asks for it; until then it is retried. Two kinds of job, AGENT_PROMOTE
- * and AGENT_LEAVE, are done by the node that they name, which finds them in its topology. */
+ * the planner no longer asks for it; until then it is retried. Promotions and AGENT_LEAVE are
+ * done by the node that they name, which finds them in its topology. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -161,7 +161,8 @@ static void carry_out(struct loop *l, const struct agent_view *v, const struct a
 static void try_again(struct loop *l, const struct agent_step *step, const struct agent_job *job)
 {
     const struct topo_migration *move = topology_migration_find(agent_topology(l), job->migration);
-    bool by_node = step->action == AGENT_PROMOTE || step->action == AGENT_LEAVE;
+    bool by_node = step->action == AGENT_PROMOTE || step->action == AGENT_TAKE_OVER ||
+                   step->action == AGENT_LEAVE;
     uint64_t rest_ms = (job->failures + UINT64_C(1)) * RETRY_MS + (by_node ? NODE_JOB_MS : 0);
     if (agent.tried_version == job->version &&
         loop_now_ms(l) - agent.tried_ms < (rest_ms < RETRY_MS_MAX ? rest_ms : RETRY_MS_MAX))
@@ -259,9 +260,11 @@ static void obey(struct loop *l, const struct agent_job *job)
 {
     const struct topology *t = agent_topology(l);
     const struct topo_group *g = topology_group_of(t, job->node);
-    if (job->action == AGENT_PROMOTE && g != NULL && topo_id_equal(g->id, job->group) &&
-        !topo_id_equal(g->primary, job->node))
-        group_request(cluster_group(), GROUP_HANDOVER);
+    bool is_replica =
+        g != NULL && topo_id_equal(g->id, job->group) && !topo_id_equal(g->primary, job->node);
+    if (job->action == AGENT_PROMOTE && is_replica) group_request(cluster_group(), GROUP_HANDOVER);
+    if (job->action == AGENT_TAKE_OVER && is_replica && topology_node_find(t, g->primary)->down)
+        group_request(cluster_group(), GROUP_TAKEOVER);
     if (job->action != AGENT_LEAVE || agent.leaving ||
         agent_item(t, agent_leave_name(job->node).text) == NULL)
         return;

@@ -22,6 +22,7 @@
 
 struct host {
     bool alive;
+    bool took_last_copy; /* it lost its disk while no replica was in sync */
     uint32_t died, name;
     char zone[2], machine[16], hostname[24];
     struct node_vitals vitals;
@@ -37,6 +38,7 @@ static struct {
     uint64_t slot_bytes[BLOCKS];
     bool faults, prints;
 } w;
+static uint32_t nodes_asked_for;
 
 static void require(bool holds, const char *what)
 {
@@ -149,6 +151,28 @@ static void kill_some_node(bool comes_back_empty)
     if (comes_back_empty) start_node(h->name);
 }
 
+static bool awaits_revival(const struct topo_group *g)
+{
+    return g->slots_count > 0 && host_of(g->primary)->took_last_copy;
+}
+
+/* The one fault that does take the last copy. The agent may go on only in async mode or without keys. */
+static void empty_a_lone_primary(void)
+{
+    const struct topo_group *g = topology_group_at(w.t, draw(topology_groups(w.t)));
+    struct host *h = host_of(g->primary);
+    if (g->slots_count == 0 || !h->alive || is_in_migration(g)) return;
+    for (uint32_t i = 0; i < g->members_count; i++)
+        if (g->members[i].standing != TOPO_OUTSIDE &&
+            !topo_id_equal(g->members[i].node, g->primary))
+            return;
+    h->alive = false;
+    h->took_last_copy = true;
+    h->died = w.round;
+    h->vitals.keys = g->mode == TOPO_ASYNC ? draw(2) : 0;
+    start_node(h->name);
+}
+
 static void declare(void)
 {
     w.shape = (struct agent_shape){.primaries = 1 + draw(5),
@@ -164,6 +188,9 @@ static void declare(void)
 static void fault(void)
 {
     uint32_t kind = draw(24);
+    for (uint32_t i = 0; i < topology_groups(w.t); i++)
+        if (awaits_revival(topology_group_at(w.t, i))) return;
+    if (kind == 6 && topology_groups(w.t) > 0) empty_a_lone_primary();
     if (kind < 2) kill_some_node(kind == 0);
     if (kind == 2 || kind == 3) start_node(w.names++);
     if (kind == 4) declare();
@@ -200,6 +227,20 @@ static void promote(const struct topo_group *g, struct topo_id to)
         if (g->members[i].standing == TOPO_IN_SYNC && !topo_id_equal(g->members[i].node, to))
             drop[entry.drop_count++] = (struct topo_member){g->members[i].node, 1};
     apply(TOPO_PROMOTE, &entry);
+}
+
+static void take_over(const struct topo_group *g, struct topo_id to)
+{
+    const struct host *lost = host_of(g->primary);
+    require(lost->took_last_copy, "no copy is given up that still exists");
+    require(lost->vitals.keys == 0 ||
+                (g->mode == TOPO_ASYNC && w.round >= lost->died + REPLACE_AFTER_S),
+            "keys are given up only in async mode, after replace-after");
+    apply(TOPO_PROMOTE, &(struct topo_promote){.group = g->id,
+                                               .epoch = g->epoch,
+                                               .to = {to, 1},
+                                               .cause = TOPO_RECOVER,
+                                               .note = BYTES_LIT("agent")});
 }
 
 static void run_group(const struct topo_group *g)
@@ -262,7 +303,8 @@ static void run_world(void)
             run_migration(topology_migration_at(w.t, i));
     for (uint32_t i = 0; i < topology_groups(w.t); i++) {
         const struct topo_group *g = topology_group_at(w.t, i);
-        require(g->slots_count == 0 || live_copies(g) > 0, "every slot has a copy");
+        require(g->slots_count == 0 || live_copies(g) > 0 || awaits_revival(g),
+                "every slot has a copy");
         weigh(g);
     }
 }
@@ -319,6 +361,8 @@ static void take_step(const struct agent_view *v, const struct agent_step *step)
         apply(entry.type, &entry.body);
     else if (step->action == AGENT_PROMOTE)
         promote(topology_group_find(w.t, job.group), step->node->topo->info.id);
+    else if (step->action == AGENT_TAKE_OVER)
+        take_over(topology_group_find(w.t, job.group), step->node->topo->info.id);
     else
         remove_node(step->node->topo->info.id);
     put_item(agent_job_name(job.number).text, &agent_job_wire, &job);
@@ -366,6 +410,24 @@ static void require_shape(const struct agent_view *v)
     }
 }
 
+/* A group with fewer nodes than its min-in-sync neither gives nor takes slots. If that stops a shrinking cluster that has no
+ * spare, the agent must ask for a node rather than lower the group's durability. */
+static bool asks_for_a_node(const struct agent_view *v)
+{
+    bool is_starved = false;
+    EACH_GROUP(g, v)
+    {
+        if (g->slots == 0 || v->serving <= w.shape.primaries) return false;
+        is_starved |= g->members - g->lost < g->min_isr;
+    }
+    struct buf lines = {.tag = MEM_TEST};
+    (void)agent_survey(v, &lines);
+    buf_add(&lines, "", 1);
+    bool asks = strstr((const char *)lines.data, "start another node") != NULL;
+    buf_free(&lines);
+    return is_starved && asks;
+}
+
 /* True: the agent has nothing to do. */
 static bool run_agent(bool checks)
 {
@@ -375,10 +437,13 @@ static bool run_agent(bool checks)
     struct agent_step step = agent_plan(&v);
     bool idle = step.action == AGENT_WAIT;
     if (idle && checks && w.prints) print_nodes(&v);
-    if (idle && checks) require_shape(&v);
+    bool asks = idle && checks && asks_for_a_node(&v);
+    if (idle && checks && !asks) require_shape(&v);
     if (!idle) take_step(&v, &step);
     agent_view_free(&v);
-    return idle;
+    if (asks) start_node(w.names++);
+    nodes_asked_for += asks;
+    return idle && !asks;
 }
 
 static void run(uint64_t seed)
@@ -415,9 +480,13 @@ int main(int argc, char **argv)
     uint64_t count = argc > 2                           ? strtoull(argv[2], NULL, 10)
                      : getenv("MOON_TEST_FULL") != NULL ? 20000
                                                         : 100;
+    static const uint64_t once_failed[] = {375, 654, 1690, 4370, 7699};
     w.prints = count == 1;
     for (uint64_t seed = first; seed < first + count; seed++)
         run(seed);
+    for (size_t i = 0; argc <= 2 && count < 20000 && i < COUNT_OF(once_failed); i++)
+        run(once_failed[i]);
+    printf("the agent asked for %u nodes beyond those of the shape\n", nodes_asked_for);
     printf("sim: %" PRIu64 " passed, 0 failed\n", count);
     return 0;
 }

@@ -153,6 +153,56 @@ def test_dead_and_emptied_nodes_are_replaced():
         assert f"node {dead.id} at 127.0.0.1:{dead.port} has failed" in events and "has taken over" in events
 
 
+def lose_a_disk_before_the_first_sync(cluster, mode, has_keys, has_replica):
+    """Returns a survivor, and the node that has the lost primary's address."""
+    first = cluster.nodes[0]
+    declare(first, "--primaries", 1, "--replicas", 0, "--mode", mode, "--replace-after", "1h")
+    cluster.settle()
+    owner = next(row["id"] for row in table(first, "VITALS") if row["role"] == "primary")
+    primary = next(node for node in cluster.nodes if node.id == owner)
+    others = [node for node in cluster.nodes if node is not primary]
+    if has_keys:
+        ask([primary], "SET", "key", "value")
+    soon(lambda: all(row["keys"] == has_keys for node in others for row in table(node, "VITALS") if row["id"] == owner))
+    primary.kill()
+    if has_replica:
+        soon(lambda: not others[0].error("CLUSTER", "REPLICATE", owner))
+    shutil.rmtree(primary.folder)
+    os.mkdir(primary.folder)
+    primary.start()
+    soon(lambda: not primary.error("CLUSTER", "MEET", "127.0.0.1", others[0].port) and primary.id in others[0].view())
+    return others[0], primary
+
+
+@pytest.mark.parametrize("has_replica", [True, pytest.param(False, marks=pytest.mark.full)])
+def test_a_primary_that_loses_its_disk_before_it_has_keys_is_replaced(has_replica):
+    with met(3) as cluster:
+        survivor, emptied = lose_a_disk_before_the_first_sync(cluster, "sync", False, has_replica)
+        soon(lambda: len(survivor.view()) == 3 and emptied.id in survivor.view())
+        cluster.wait_ok()
+        declare(survivor, "--replicas", 1)
+        assert roles(survivor) == ["primary", "replica", "spare"]
+        assert "before it had any keys" in moonctl(survivor, "cluster", "jobs").stdout
+        assert not any(word in emptied.log() for word in ("unknown-version", "wrong-node", "another node answers")), emptied.log()
+
+
+@pytest.mark.parametrize("mode", ["sync", pytest.param("async", marks=pytest.mark.full)])
+def test_slots_whose_only_copy_is_lost_are_named_with_the_next_step(mode):
+    with met(3) as cluster:
+        survivor, _ = lose_a_disk_before_the_first_sync(cluster, mode, True, True)
+        soon(lambda: any("came back empty" in row["problem"] for row in table(survivor, "AGENT", "PROBLEMS")))
+        for verb in ("health", "doctor"):
+            done = moonctl(survivor, verb, "-o", "json", code=10)
+            assert f"CLUSTER FAILOVER TAKEOVER on 127.0.0.1:{survivor.port}" in done.stdout, done
+        moonctl(survivor, "cluster", "set", "--yes", "--replace-after", "2s")
+        if mode == "sync":  # acknowledged writes are given up only by an operator
+            assert not any("take over" in row["step"] for row in table(survivor, "AGENT", "PLAN"))
+            survivor.call("CLUSTER", "FAILOVER", "TAKEOVER")
+        cluster.wait_ok()
+        declare(survivor)
+        assert "unserved" not in problems(survivor)
+
+
 def seeded(cluster, count):
     """Starts the first node of a cluster of six that lays itself out, and `count` - 1 more."""
     args = [*QUICK, "--cluster-initial-nodes", 6, "--cluster-initial-replicas", 1]
