@@ -21,7 +21,8 @@ void bus_dial_bulk(struct bus *b, struct topo_id peer, uint32_t kind, uint64_t t
     char ip[64];
     uint16_t port = 0;
     const struct bus_peer *p = bus__peer(b, peer);
-    if (p == NULL || p->link == NULL || !bus__address_split(p->address, ip, sizeof ip, &port))
+    if (p == NULL || (p->link == NULL && !b->on_demand) ||
+        !bus__address_split(p->address, ip, sizeof ip, &port))
         return;
     if (b->opts.tls == NULL && !b->opts.plain_anywhere && sock_scope_of(ip) != SOCK_LOOPBACK)
         return;

@@ -34,7 +34,8 @@ struct bus_bulk {
 typedef void bus_bulk_taker(const struct bus_bulk *bulk);
 /* Registers the receiver of bulk connections. They are refused until there is one. */
 void bus_take_bulk(struct bus *b, bus_bulk_taker *taker);
-/* Dials a peer that has a control link. A failure is not reported. */
+/* Dials a peer. It must have a control link, unless those are opened on demand. A failure is not
+ * reported. */
 void bus_dial_bulk(struct bus *b, struct topo_id peer, uint32_t kind, uint64_t tag);
 
 #endif

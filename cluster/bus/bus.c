@@ -6,7 +6,8 @@
  * that they close after a delay in which messages in flight can arrive. The node with the
  * smaller id sends on its newest link. So the two never close both links, whichever each saw
  * first. A link that the other end has lost is replaced at once, because a node dials only when
- * it has no link.
+ * it has no link. Links that are opened on demand carry messages at once, which a change of links
+ * could reorder, so there the node with the larger id lets only one of the two come up.
  *
  * A stranger is a connection that has not completed its hello. When there are too many, the
  * oldest is closed, so a flood of silent connections cannot lock out real nodes. */
@@ -195,6 +196,28 @@ void bus_peer_remove(struct bus *b, struct topo_id id)
     p->close = true; /* The next tick closes its links. */
 }
 
+void bus_set_on_demand(struct bus *b, bool on_demand)
+{
+    b->on_demand = on_demand;
+}
+
+void bus_peer_need(struct bus *b, struct topo_id id)
+{
+    struct bus_peer *p = peer_find(b, id);
+    if (p != NULL) p->needed_until_ms = b->now_ms + BUS_NEED_MS;
+}
+
+static bool is_needed(const struct bus *b, const struct bus_peer *p)
+{
+    return !b->on_demand || b->now_ms < p->needed_until_ms;
+}
+
+void bus_hang_up(struct bus *b, struct topo_id id)
+{
+    const struct bus_peer *p = peer_find(b, id);
+    if (p != NULL && p->link != NULL) p->link->broken = true;
+}
+
 /* ---- Reporting to the bus's owner that a link is up or down. */
 
 static void tell(struct bus *b, struct bus_peer *p, bool up)
@@ -202,8 +225,9 @@ static void tell(struct bus *b, struct bus_peer *p, bool up)
     if (p->told == up || b->closing) return;
     p->told = up;
     if (up) p->node = p->link->talk.node;
-    log_notice("bus", "link with node %s{node} %s %s{address}", topo_id_hex(p->id).text,
-               up ? "is up:" : "is down:", p->node.address);
+    if (!b->on_demand || (!up && is_needed(b, p)))
+        log_notice("bus", "link with node %s{node} %s %s{address}", topo_id_hex(p->id).text,
+                   up ? "is up:" : "is down:", p->node.address);
     if (b->opts.events.on_link != NULL) b->opts.events.on_link(b->opts.events.ctx, &p->node, up);
 }
 
@@ -258,6 +282,20 @@ static enum bus_refusal check_guest(struct bus_link *l, const struct bus_peer *p
     return ours ? BUS_REFUSED_NODE : BUS_REFUSED_CLUSTER;
 }
 
+/* Returns true if the peer dialled `l` while this node dialled the peer, and has had our hello.
+ * A dial that has not come so far is given up instead: it may lead to an outdated address. */
+static bool has_crossed(const struct bus_link *l, const struct bus_peer *p)
+{
+    const struct bus *b = l->bus;
+    if (!b->on_demand || !l->accepted || l->talk.kind != BUS_KIND_CONTROL || !we_decide(b, p))
+        return false;
+    if (p->dial != NULL && p->dial->talk.phase == BUS_WAITS_CHALLENGE) p->dial->broken = true;
+    if (p->dial != NULL && p->dial->talk.phase == BUS_WAITS_OK) return true;
+    return p->link != NULL && !p->link->accepted && !p->link->broken &&
+           p->incarnation == l->talk.node.incarnation &&
+           b->now_ms - p->link->up_ms < b->opts.hello_ms;
+}
+
 enum bus_refusal bus__check_peer(struct bus_link *l, const char **why_out)
 {
     enum bus_refusal refusal = check_name(l, why_out);
@@ -273,6 +311,7 @@ enum bus_refusal bus__check_peer(struct bus_link *l, const char **why_out)
     }
     const struct bus_events *events = &l->bus->opts.events;
     *why_out = events->veto != NULL ? events->veto(events->ctx, &l->talk.node) : NULL;
+    if (*why_out == NULL && p != NULL && has_crossed(l, p)) *why_out = BUS_WHY_CROSSED;
     if (*why_out != NULL) return BUS_REFUSED_NODE;
     return check_guest(l, p, why_out);
 }
@@ -513,7 +552,8 @@ static struct bus_link *dial(struct bus *b, const char *address, struct topo_id 
 
 static bool peer_dial(struct bus *b, struct bus_peer *p)
 {
-    if (!p->wanted || p->close || p->link != NULL || p->dial != NULL || b->now_ms < p->retry_at_ms)
+    if (!p->wanted || !is_needed(b, p) || p->close || p->link != NULL || p->dial != NULL ||
+        b->now_ms < p->retry_at_ms)
         return false;
     p->dial = dial(b, p->address, p->id, false);
     if (p->dial != NULL) {

@@ -3,7 +3,8 @@
  * bulk.h). docs/internals/formats/bus.md describes the protocol.
  *
  * A peer is a node that we want a link to. It is dialled, and redialled with back-off, until it
- * is removed. A node that dials us without being added is a guest for as long as its link lives.
+ * is removed; with bus_set_on_demand(), only while it is needed.
+ * A node that dials us without being added is a guest for as long as its link lives.
  * A link counts only after its hello has shown the right cluster, a common protocol version, an
  * incarnation that is not outdated, and with TLS a certificate that names the node. Refused
  * connections cost bounded memory and rate-limited log lines. At most one link per node is used
@@ -81,6 +82,8 @@ struct bus_events {
 
 /* The reason that on_meet() gets in `why` when a node has dialled itself. */
 #define BUS_WHY_SELF "that is this node itself"
+/* The reason of a dialler that expected another node. */
+#define BUS_WHY_OTHER "another node answers at this address"
 
 /* A shared key. In the hello, both ends of a link prove that they know it. */
 struct bus_secret {
@@ -157,6 +160,12 @@ MUST_CHECK enum rc bus_peer_add(struct bus *b, struct topo_id id, const char *ad
 bool bus_peer_is_added(const struct bus *b, struct topo_id id);
 /* Removes a peer and closes its link, if any. on_link() reports that later. */
 void bus_peer_remove(struct bus *b, struct topo_id id);
+/* From now on, dials a peer only for BUS_NEED_MS after each bus_peer_need(). */
+void bus_set_on_demand(struct bus *b, bool on_demand);
+#define BUS_NEED_MS 3000u
+void bus_peer_need(struct bus *b, struct topo_id id);
+/* Closes the link to a peer, which stays a peer. on_link() reports that later. */
+void bus_hang_up(struct bus *b, struct topo_id id);
 /* Dials an address whose node is not known (CLUSTER MEET), retrying for `give_up_ms`, or once if
  * that is 0. The node that answers becomes a guest, as if it had dialled us, with the usual
  * calls of admit() and on_link(). The two ends may be of different clusters; each asks its own

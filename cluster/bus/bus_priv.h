@@ -14,6 +14,8 @@
 #include "shard/rt/io.h"
 #include "shard/rt/tls.h"
 
+#define BUS_WHY_CROSSED "both nodes dialled at once, and the other link stays"
+
 enum { LANE_URGENT, LANE_RAFT, LANE_META, LANES };
 struct bus_item {
     struct bus_item *next;
@@ -64,10 +66,11 @@ struct bus_peer {
     bool wanted, told;
     bool close; /* The peer was removed; the next tick closes its links. */
     char address[RAFT_ADDRESS_BYTES_MAX];
-    struct bus_link *link; /* The link used for sending. */
-    struct bus_link *dial; /* Our outgoing link, until its hello completes. */
-    struct bus_node node;  /* The node as it was reported to on_link(). */
-    uint64_t incarnation;  /* The latest incarnation seen. */
+    struct bus_link *link;    /* The link used for sending. */
+    struct bus_link *dial;    /* Our outgoing link, until its hello completes. */
+    struct bus_node node;     /* The node as it was reported to on_link(). */
+    uint64_t incarnation;     /* The latest incarnation seen. */
+    uint64_t needed_until_ms; /* See bus_peer_need(). */
     uint64_t retry_at_ms;
     uint32_t retry_ms;
 };
@@ -99,7 +102,7 @@ struct bus {
     uint16_t port;
     struct bus_link *oldest, *newest;
     uint32_t live, dying;
-    bool closing, lazy_pings;
+    bool closing, lazy_pings, on_demand;
     struct bus_peer **peers; /* Sorted by id. */
     uint32_t peers_count, peers_cap, guests;
     struct bus_seed seeds[BUS_SEEDS_MAX];

@@ -84,8 +84,8 @@ static bool take_answers(struct answers *a, const struct bus_hello *h)
 
 /* ---- Sending the messages of the handshake. */
 
-static void put_message(struct buf *out, uint8_t type, const struct wire_type *wire,
-                        const void *message)
+static void put_message(struct buf *out, uint8_t version, uint8_t type,
+                        const struct wire_type *wire, const void *message)
 {
     struct buf body;
     buf_init(&body, MEM_CLUSTER);
@@ -94,8 +94,7 @@ static void put_message(struct buf *out, uint8_t type, const struct wire_type *w
      * sent and the hello timeout closes the link. */
     if (rc == RC_OK) {
         assert(body.len <= BUS_HELLO_BYTES_MAX);
-        bus_frame_put(out, &(struct bus_head){.version = BUS_VERSION_HELLO, .type = type},
-                      buf_bytes(&body));
+        bus_frame_put(out, &(struct bus_head){.version = version, .type = type}, buf_bytes(&body));
     }
     buf_free(&body);
 }
@@ -145,12 +144,12 @@ static uint32_t reject_of(enum bus_refusal refusal)
     return BUS_REJECT_OTHER;
 }
 
-static void put_reject(struct buf *out, enum bus_refusal refusal, const char *why)
+static void put_reject(struct buf *out, uint8_t version, enum bus_refusal refusal, const char *why)
 {
     struct bytes text = bytes_of(why);
     if (text.len > 128) text.len = 128;
     const struct bus_hello_reject reject = {.reason = reject_of(refusal), .text = text};
-    put_message(out, BUS_HELLO_REJECT, &bus_hello_reject_wire, &reject);
+    put_message(out, version, BUS_HELLO_REJECT, &bus_hello_reject_wire, &reject);
 }
 
 /* ---- starting and freeing a handshake */
@@ -168,7 +167,7 @@ void bus_talk_accept(struct bus_talk *t, const struct bus_self *self, struct bus
     t->phase = BUS_WAITS_HELLO;
     const struct bus_challenge challenge = {
         .nonce = nonce, .version_min = self->version_min, .version_max = self->version_max};
-    put_message(out, BUS_CHALLENGE, &bus_challenge_wire, &challenge);
+    put_message(out, BUS_VERSION_HELLO, BUS_CHALLENGE, &bus_challenge_wire, &challenge);
 }
 
 void bus_talk_dial(struct bus_talk *t, const struct bus_self *self, struct bus_nonce nonce,
@@ -207,7 +206,9 @@ static bool refuse(struct feed *f, enum bus_refusal refusal, const char *why)
 /* Like refuse(), but also sends the reason to the other end in a HelloReject. */
 static bool reject(struct feed *f, enum bus_refusal refusal, const char *why)
 {
-    put_reject(f->out, refusal, why);
+    /* An acceptor that has sent its HELLO_OK reads only frames of the version that it chose. */
+    bool is_agreed = f->t->phase == BUS_WAITS_OK;
+    put_reject(f->out, is_agreed ? (uint8_t)f->t->node.version : BUS_VERSION_HELLO, refusal, why);
     return refuse(f, refusal, why);
 }
 
@@ -266,7 +267,7 @@ static bool check_node(struct feed *f, bool meet)
     if (!check_cluster(f, meet)) return false;
     if (!topo_id_is_none(t->expected) && !topo_id_equal(t->expected, t->node.id)) {
         struct topo_hex hex = topo_id_hex(t->node.id);
-        (void)snprintf(t->why, sizeof t->why, "another node answers at this address: %s", hex.text);
+        (void)snprintf(t->why, sizeof t->why, BUS_WHY_OTHER ": %s", hex.text);
         return reject(f, BUS_REFUSED_NODE, t->why);
     }
     enum bus_refusal refusal = f->events->judge(f->events->ctx, t, &why);
@@ -322,7 +323,7 @@ static bool on_challenge(struct feed *f, struct bytes body)
                                     .meta_version = self->meta_version,
                                     .address = bytes_of(self->address),
                                     .meet = t->meet};
-    put_message(f->out, BUS_HELLO, &bus_hello_wire, &hello);
+    put_message(f->out, BUS_VERSION_HELLO, BUS_HELLO, &bus_hello_wire, &hello);
     t->phase = BUS_WAITS_OK;
     return true;
 }
@@ -375,7 +376,7 @@ static bool on_hello(struct feed *f, struct bytes body)
                                     .incarnation = self->incarnation,
                                     .meta_version = self->meta_version,
                                     .address = bytes_of(self->address)};
-    put_message(f->out, BUS_HELLO_OK, &bus_hello_ok_wire, &ok);
+    put_message(f->out, BUS_VERSION_HELLO, BUS_HELLO_OK, &bus_hello_ok_wire, &ok);
     go_up(f);
     return t->phase == BUS_UP;
 }

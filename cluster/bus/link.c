@@ -352,6 +352,7 @@ static bool is_expected(const struct bus_link *l, enum bus_refusal refusal, cons
     const struct bus_events *events = &l->bus->opts.events;
     bool about_membership = refusal == BUS_REFUSED_CLUSTER || refusal == BUS_REFUSED_NODE ||
                             refusal == BUS_REFUSED_BY_PEER;
+    if (about_membership && strstr(why, BUS_WHY_CROSSED) != NULL) return true;
     return about_membership && events->expects_refusal != NULL &&
            events->expects_refusal(events->ctx, l->talk.expected, why);
 }

@@ -9,6 +9,7 @@
 #define QUEUED_MAX 16u          /* A link is fed only while fewer messages are queued on it. */
 #define BATCH_BYTES_MAX (1u << 30)
 #define LOG_EVERY_MS 10000u
+#define LINK_WAIT_MS 10000u /* Batches wait this long for a link that is opened on demand. */
 
 struct broadcast_batch {
     struct broadcast_batch *next;
@@ -17,8 +18,9 @@ struct broadcast_batch {
     uint32_t readers; /* How many links have their cursor at this batch. */
 };
 struct broadcast_link {
-    struct broadcast_link *next;
     struct topo_id node;
+    bool up;
+    uint64_t wait_until_ms; /* Not 0 while the batches wait for the link. */
     /* The batch being sent on this link; NULL if all have been sent. */
     struct broadcast_batch *batch;
     size_t offset;
@@ -33,27 +35,54 @@ static void move_to(struct broadcast_link *k, struct broadcast_batch *batch)
     k->offset = 0;
 }
 
-static struct broadcast_link **find(struct broadcast *b, struct topo_id node)
+/* ---- The list of links. */
+
+#define FIRST_LINK(b) ((struct broadcast_link *)(void *)(b)->links.data)
+#define LINKS(b) ((b)->links.len / sizeof(struct broadcast_link))
+#define EACH_LINK(k, b)                                                                            \
+    for (struct broadcast_link *k = FIRST_LINK(b); k != NULL && k < FIRST_LINK(b) + LINKS(b); k++)
+
+/* Returns the node's entry, which is added if there is none. */
+static struct broadcast_link *link_to(struct broadcast *b, struct topo_id node)
 {
-    struct broadcast_link **at = &b->links;
-    while (*at != NULL && !topo_id_equal((*at)->node, node))
-        at = &(*at)->next;
-    return at;
+    size_t from = 0, to = LINKS(b);
+    while (from < to) {
+        size_t mid = from + (to - from) / 2;
+        int order = topo_id_compare(FIRST_LINK(b)[mid].node, node);
+        if (order == 0) return &FIRST_LINK(b)[mid];
+        if (order < 0)
+            from = mid + 1;
+        else
+            to = mid;
+    }
+    struct broadcast_link fresh = {.node = node, .arriving.tag = MEM_CLUSTER};
+    if (b->links.data == NULL) buf_init(&b->links, MEM_CLUSTER);
+    buf_add(&b->links, &fresh, sizeof fresh);
+    struct broadcast_link *k = &FIRST_LINK(b)[from];
+    memmove(k + 1, k, (LINKS(b) - from - 1) * sizeof *k);
+    *k = fresh;
+    return k;
+}
+
+/* Removes the entries that have neither a link nor a batch to wait with. */
+static void drop_unused(struct broadcast *b)
+{
+    size_t kept = 0;
+    EACH_LINK(k, b)
+    {
+        if (k->up || k->batch != NULL) FIRST_LINK(b)[kept++] = *k;
+    }
+    b->links.len = kept * sizeof(struct broadcast_link);
 }
 
 void broadcast_link(struct broadcast *b, struct topo_id node, bool up)
 {
-    struct broadcast_link **at = find(b, node), *k = *at;
-    if (up && k == NULL) {
-        *at = k = mem_zalloc(MEM_CLUSTER, sizeof *k);
-        k->node = node;
-        buf_init(&k->arriving, MEM_CLUSTER);
-    } else if (!up && k != NULL) {
-        *at = k->next;
-        move_to(k, NULL);
-        buf_free(&k->arriving);
-        mem_free(MEM_CLUSTER, k, sizeof *k);
-    }
+    struct broadcast_link *k = link_to(b, node);
+    k->up = up;
+    if (up) return;
+    k->offset = 0; /* Both ends discard a partial batch. */
+    buf_free(&k->arriving);
+    drop_unused(b);
 }
 
 /* ---- Sending batches in pieces. */
@@ -63,15 +92,39 @@ static size_t cost_of(const struct broadcast_batch *batch)
     return sizeof *batch + batch->bytes.cap;
 }
 
-void broadcast_add(struct broadcast *b, struct buf batch, bool own_group_only)
+void broadcast_add(struct broadcast *b, struct loop *l, struct buf batch, bool own_group_only)
 {
+    for (uint32_t i = 0; i < l->peers.count; i++) {
+        const struct peer *p = l->peers.at[i];
+        if (!p->has_link && (!own_group_only || p->awaited) && health__needs_no_link(l, p))
+            (void)link_to(b, p->id);
+    }
     struct broadcast_batch *fresh = mem_alloc(MEM_CLUSTER, sizeof *fresh);
     *fresh = (struct broadcast_batch){.bytes = batch, .own_group_only = own_group_only};
     *(b->oldest != NULL ? &b->newest->next : &b->oldest) = fresh;
     b->newest = fresh;
     b->bytes += cost_of(fresh);
-    for (struct broadcast_link *k = b->links; k != NULL; k = k->next)
+    EACH_LINK(k, b)
+    {
         if (k->batch == NULL) move_to(k, fresh);
+    }
+}
+
+/* Returns true if the link can be used. If it is not worth waiting for, the node misses all
+ * queued batches. */
+static bool is_open(struct loop *l, struct broadcast_link *k)
+{
+    if (loop_link(l, k->node)) {
+        k->wait_until_ms = 0;
+        return true;
+    }
+    const struct peer *p = peers__find(l, k->node);
+    if (k->wait_until_ms == 0) k->wait_until_ms = l->now_ms + LINK_WAIT_MS;
+    if (p != NULL && (k->up || health__needs_no_link(l, p)) && l->now_ms < k->wait_until_ms)
+        return false;
+    k->wait_until_ms = 0;
+    move_to(k, NULL);
+    return false;
 }
 
 static void feed(struct loop *l, struct broadcast_link *k)
@@ -81,6 +134,7 @@ static void feed(struct loop *l, struct broadcast_link *k)
         const struct topo_group *own = k->batch->own_group_only ? loop__own_group(l) : NULL;
         bool wanted =
             !k->batch->own_group_only || (own != NULL && topology__member(own, k->node) != NULL);
+        if (wanted && !is_open(l, k)) return;
         size_t left = bytes->len - k->offset;
         struct meta_piece piece = {
             .offset = k->offset,
@@ -103,7 +157,8 @@ static void drop_oldest(struct broadcast *b)
 
 static void skip_oldest(struct broadcast *b, uint64_t now_ms)
 {
-    for (struct broadcast_link *k = b->links; k != NULL; k = k->next) {
+    EACH_LINK(k, b)
+    {
         if (k->batch != b->oldest) continue;
         move_to(k, b->oldest->next);
         if (now_ms < b->log_at_ms) continue;
@@ -117,9 +172,12 @@ static void skip_oldest(struct broadcast *b, uint64_t now_ms)
 
 void broadcast_send(struct broadcast *b, struct loop *l)
 {
-    if (b->oldest == NULL) return;
-    for (struct broadcast_link *k = b->links; k != NULL; k = k->next)
+    if (b->oldest == NULL || l->bus == NULL) return;
+    EACH_LINK(k, b)
+    {
         feed(l, k);
+    }
+    drop_unused(b);
     while (b->oldest != NULL) {
         if (b->bytes - cost_of(b->oldest) > BROADCAST_BACKLOG_BYTES) skip_oldest(b, l->now_ms);
         if (b->oldest->readers > 0) return;
@@ -148,9 +206,9 @@ bool broadcast_receive(struct broadcast *b, struct topo_id from, uint16_t channe
     struct meta_piece piece;
     const char *why;
     if (channel != BUS_META || type != META_BROADCAST) return false;
-    struct broadcast_link *k = *find(b, from);
+    struct broadcast_link *k = link_to(b, from);
     wire_pool_init(&pool);
-    if (k != NULL && wire_decode(&meta_piece_wire, body, &pool, &piece, &why) == RC_OK)
+    if (k->up && wire_decode(&meta_piece_wire, body, &pool, &piece, &why) == RC_OK)
         take_piece(k, &piece, arrives);
     wire_pool_free(&pool);
     return true;
@@ -158,8 +216,11 @@ bool broadcast_receive(struct broadcast *b, struct topo_id from, uint16_t channe
 
 void broadcast_free(struct broadcast *b)
 {
-    while (b->links != NULL)
-        broadcast_link(b, b->links->node, false);
+    EACH_LINK(k, b)
+    {
+        buf_free(&k->arriving);
+    }
+    buf_free(&b->links);
     while (b->oldest != NULL)
         drop_oldest(b);
 }

@@ -1,12 +1,14 @@
-/* cluster/control/broadcast.h: sends batches of published messages, of any size, to all linked
+/* cluster/control/broadcast.h: sends batches of published messages, of any size, to all reachable
  * nodes, in order and at most once. Runs on the control thread.
  *
  * A batch is stored once, however many nodes it goes to. It is fed to each link in pieces as the
- * link drains, so control messages never queue behind much of it. */
+ * link drains, so control messages never queue behind much of it. Where links are opened on
+ * demand, a batch waits for them. */
 #ifndef MOON_CLUSTER_CONTROL_BROADCAST_H
 #define MOON_CLUSTER_CONTROL_BROADCAST_H
 
 #include "cluster/control/loop.h"
+#include "shard/base/buf.h"
 
 /* A node that falls further behind than this misses the oldest batches. */
 #define BROADCAST_BACKLOG_BYTES (128u << 20)
@@ -14,13 +16,13 @@
 struct broadcast { /* Zero-initialise before use. */
     struct broadcast_batch *oldest, *newest;
     size_t bytes;
-    struct broadcast_link *links;
+    struct buf links; /* An array of struct broadcast_link, sorted by node id. */
     uint64_t log_at_ms;
 };
 
 void broadcast_link(struct broadcast *b, struct topo_id node, bool up);
-/* Queues `batch` for all linked nodes, and takes ownership of it. */
-void broadcast_add(struct broadcast *b, struct buf batch, bool own_group_only);
+/* Queues `batch` for all reachable nodes, and takes ownership of it. */
+void broadcast_add(struct broadcast *b, struct loop *l, struct buf batch, bool own_group_only);
 /* Feeds the queued batches to the links. Call it in every event-loop iteration. */
 void broadcast_send(struct broadcast *b, struct loop *l);
 /* Handles one piece of a batch. When the batch is complete, `arrives` is called and takes

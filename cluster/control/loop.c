@@ -62,7 +62,7 @@ static void net_send(void *ctx, uint64_t to, const char *address, uint16_t chann
     struct loop *l = ctx;
     const struct peer *p = peers__by_raft_id(l, to);
     (void)address;
-    if (p != NULL && peers__is_linked(l, p->id)) (void)bus_send(l->bus, p->id, channel, type, body);
+    if (p != NULL && loop_link(l, p->id)) (void)bus_send(l->bus, p->id, channel, type, body);
 }
 
 static uint64_t net_leader(void *ctx)
@@ -105,6 +105,7 @@ static const struct handling {
 } handlings[] = {
     {BUS_HEALTH, HEALTH_STATUS, OURS, &meta_status_wire, health__on_status},
     {BUS_HEALTH, HEALTH_ASK, OURS, NULL, health__on_ask},
+    {BUS_HEALTH, HEALTH_RELEASE, OURS, NULL, links__on_release},
     {BUS_META, META_DELTAS, OURS, &meta_deltas_wire, observe__on_deltas},
     {BUS_META, META_PULL, OURS | FOREIGN, &meta_pull_wire, observe__on_pull},
     {BUS_META, META_PIECE, OURS | FOREIGN, &meta_piece_wire, observe__on_piece},
@@ -138,6 +139,7 @@ static bool on_message(void *ctx, const struct bus_node *from, uint16_t channel,
      * forgotten node of this cluster does not. */
     struct peer *p = ours ? peers__find(l, from->id) : peers__note(l, from->id);
     if (p == NULL || (!ours && !l->data_loaded)) return false;
+    if (channel != BUS_HEALTH || type != HEALTH_RELEASE) p->used_ms = l->now_ms;
     for (const struct handling *h = handlings;
          h < handlings + COUNT_OF(handlings) && has_membership(l); h++)
         if (h->channel == channel && h->type == type)
@@ -157,14 +159,18 @@ static bool on_message(void *ctx, const struct bus_node *from, uint16_t channel,
 static void on_link(void *ctx, const struct bus_node *node, bool up)
 {
     struct loop *l = ctx;
-    struct peer *p = up && has_membership(l) ? peers__note(l, node->id) : NULL;
+    struct peer *p = up && has_membership(l) ? peers__note(l, node->id) : peers__find(l, node->id);
     if (!loop__is_ours(l, node)) return;
     if (p != NULL) {
+        p->has_link = up;
+        p->released = false;
+    }
+    if (p != NULL && up && has_membership(l)) {
         peers__learn_ip(l, node->id);
         health__on_link(l, p);
     }
-    const struct peer *lost = up || l->changing ? NULL : peers__find(l, node->id);
-    if (lost != NULL && ctl_raft(l->ctl) != NULL) rl_link_lost(ctl_raft(l->ctl), lost->raft_id);
+    if (p != NULL && !up && !l->changing && ctl_raft(l->ctl) != NULL)
+        rl_link_lost(ctl_raft(l->ctl), p->raft_id);
     EACH_PART(l, on_link, l, node, up);
 }
 
@@ -184,8 +190,9 @@ static const char *veto(void *ctx, const struct bus_node *node)
     struct loop *l = ctx;
     if (l->changing) return LOOP_WHY_CHANGING;
     const struct peer *p = peers__find(l, node->id);
-    if (p == NULL || !health__is_alive(l, p)) return NULL;
     const struct bus_node *running = bus_find(l->bus, node->id);
+    if (running == NULL) return links__awaits_registration(l, node) ? LOOP_WHY_UNREGISTERED : NULL;
+    if (p == NULL || !health__is_alive(l, p)) return NULL;
     bool same_place = node->address[0] != '\0' && strcmp(running->address, node->address) == 0;
     if (running->incarnation == node->incarnation || same_place) return NULL;
     /* Probe the old link: an idle link to a dead process fails only when it is used. */
@@ -194,12 +201,16 @@ static const char *veto(void *ctx, const struct bus_node *node)
 }
 
 /* The topology lists a joining node a moment before that node has changed clusters. Other nodes
- * that dial it meanwhile are refused, and try again. */
+ * that dial it meanwhile are refused, and try again. A node that has lost its disk is dialled
+ * under its former id until that is forgotten, even by itself. The other diallers log that. */
 static bool expects_refusal(void *ctx, struct topo_id dialled, const char *why)
 {
     const struct loop *l = ctx;
     const struct peer *p = peers__find(l, dialled);
+    if (strstr(why, BUS_WHY_SELF) != NULL) return true;
+    if (strstr(why, BUS_WHY_OTHER) != NULL && topo_id_is_none(dialled)) return true;
     return !topo_id_is_none(l->joining.host) || strstr(why, LOOP_WHY_CHANGING) != NULL ||
+           strstr(why, LOOP_WHY_UNREGISTERED) != NULL ||
            (p != NULL && l->now_ms < p->newcomer_until_ms);
 }
 
@@ -210,14 +221,14 @@ static void take_topology(struct loop *l, bool dial_now)
     bus_set_meta_version(l->bus, l->version);
     if (!has_membership(l)) return;
     bus_set_lazy_pings(l->bus, cluster_is_large(loop__topology(l)));
-    if (nodes_changed) peers__take_topology(l, dial_now);
+    if (nodes_changed) peers__take_topology(l, dial_now || l->on_demand);
     health__take_own_log(l);
 }
 
 static void send_gossip(void *ctx, struct topo_id to, uint8_t type, struct bytes body)
 {
     struct loop *l = ctx;
-    if (peers__is_linked(l, to)) (void)bus_send(l->bus, to, BUS_HEALTH, type, body);
+    if (loop_link(l, to)) (void)bus_send(l->bus, to, BUS_HEALTH, type, body);
 }
 
 /* Starts gossip afresh. This is repeated whenever the node changes clusters, because its
@@ -363,6 +374,7 @@ static void tick(struct loop *l)
     if (has_membership(l)) {
         peers__tick(l);
         health__tick(l);
+        links__tick(l);
         gossip_tick(l->gossip, loop__topology(l), l->now_ms);
         observe__tick(l);
         join__tick(l);

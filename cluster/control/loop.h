@@ -67,6 +67,16 @@ void loop_wake_in(struct loop *l, uint32_t ms);
 /* Returns the Raft leader as far as this node knows, or all zeros if there is none. */
 struct topo_id loop_leader(const struct loop *l);
 
+/* ---- Links to other nodes. A large cluster opens them on demand (cluster/membership/links.c). */
+
+/* Returns true if a message can be sent to the node now. Otherwise the node is dialled, and a
+ * later call may succeed. Either way the link is kept for a while. */
+bool loop_link(struct loop *l, struct topo_id node);
+/* Returns true if the node has a link, or lacks one only because none was needed. */
+bool loop_may_reach(const struct loop *l, struct topo_id node);
+/* Returns true if a link to the node is needed and there is none. */
+bool loop_misses_link(const struct loop *l, struct topo_id node);
+
 /* ---- Functions that any thread may call. Call loop_stop() once, after the last loop_post(). */
 void loop_stop(struct loop *l);
 /* A post is a callback that another thread queues for the control thread. The posts of one

@@ -13,6 +13,8 @@
 #define LOOP_REPEAT_MS 200u   /* An unanswered message is resent after this long. */
 #define LOOP_VERDICTS_MAX 64u /* The leader marks at most this many nodes down or up at once. */
 #define LOOP_WHY_CHANGING "this node is changing clusters"
+#define LOOP_WHY_UNREGISTERED "the voters have not registered its restart yet"
+#define LINK_IDLE_MS 15000u /* A link that was opened on demand is closed after this long. */
 #define LOOP_WHY_STRAY_KEYS                                                                        \
     "a node that has keys but no slots cannot join a cluster: empty it first"
 #define LOOP_WHY_BYTES 400u
@@ -29,6 +31,10 @@ struct peer {
     uint64_t drop_at_ms;        /* When to drop the peer if it is not in the topology. */
     /* When the peer's last status message came, or when this node began to watch the peer. */
     uint64_t heard_ms;
+    uint64_t used_ms; /* When a link to the peer was last needed, or brought a message. */
+    bool has_link;
+    bool released; /* This node has offered to close the link, and must not send on it. */
+    bool awaited;  /* The peer had no need of a link when this node began to watch it. */
     bool has_status, log_failed;
     bool owes_status;     /* The peer has sent no status message since its link came up. */
     uint32_t address_crc; /* A checksum of the peer's address in the topology, to detect changes. */
@@ -115,6 +121,8 @@ struct loop {
     struct topology_list peers; /* Sorted by id. */
     bool peers_pending;         /* Some peers have yet to be dialled or dropped. */
     bool knows_ip;
+    bool on_demand;        /* Links are opened only when they are needed. */
+    uint64_t sweep_at_ms;  /* When to look for idle links. */
     struct gossip *gossip; /* NULL if the voters are fixed. */
     struct quorum quorum;
     uint64_t quorum_changed_ms; /* On the leader: when the leadership or the voters last changed. */
@@ -204,6 +212,12 @@ void peers__learn_ip(struct loop *l, struct topo_id by_link_with);
 void peers__tick(struct loop *l);
 void peers__drop_all(struct loop *l);
 
+/* ---- Links on demand (links.c). */
+loop_handler links__on_release;
+void links__choose_mode(struct loop *l);
+bool links__awaits_registration(const struct loop *l, const struct bus_node *node);
+void links__tick(struct loop *l);
+
 /* ---- Status messages and failure detection (health.c). */
 loop_handler health__on_status, health__on_ask;
 void health__on_link(struct loop *l, struct peer *p);
@@ -211,6 +225,8 @@ void health__on_link(struct loop *l, struct peer *p);
 void health__send_status(struct loop *l, const struct peer *to);
 void health__take_own_log(struct loop *l);
 bool health__is_alive(const struct loop *l, const struct peer *p);
+/* True if the peer has not failed, and the lack of a link to it would not say otherwise. */
+bool health__needs_no_link(const struct loop *l, const struct peer *p);
 struct place health__place(const struct loop *l, struct topo_id node);
 bool health__votes(const struct loop *l, struct topo_id node);
 void health__tick(struct loop *l);

@@ -28,6 +28,8 @@ enum meta_message_type {
 enum health_message_type {
     HEALTH_STATUS = 1,
     HEALTH_ASK = 2, /* No body. Asks the receiver for its status. */
+    /* No body. The sender will not use the link again unless it gets a status. 3 to 5 are gossip's. */
+    HEALTH_RELEASE = 6,
 };
 
 struct meta_propose {

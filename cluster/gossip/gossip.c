@@ -90,7 +90,8 @@ static bool is_urgent(const struct node_vitals *old, const struct node_vitals *v
 {
     return old->flags != v->flags || (old->waiting_ms == 0) != (v->waiting_ms == 0) ||
            old->slots != v->slots || (old->keys == 0) != (v->keys == 0) ||
-           old->memory_max_bytes != v->memory_max_bytes || !bytes_equal(old->machine, v->machine) ||
+           (old->offset == 0) != (v->offset == 0) || old->memory_max_bytes != v->memory_max_bytes ||
+           !bytes_equal(old->machine, v->machine) ||
            (old->blocked_percent >= VITALS_SLOW_PERCENT) !=
                (v->blocked_percent >= VITALS_SLOW_PERCENT) ||
            (v->memory_max_bytes != 0 &&

@@ -77,6 +77,7 @@ static void update_watched(struct loop *l)
         if (!is_watched(&w, p->id) || is_watched(&l->watched, p->id)) continue;
         p->has_status &= is_recent(l, p->heard_ms) && !is_marked_down(l, p);
         p->heard_ms = l->now_ms;
+        p->awaited = l->on_demand && !p->has_link;
     }
     l->watched = w;
     l->status_at_ms = l->now_ms;
@@ -84,8 +85,22 @@ static void update_watched(struct loop *l)
 
 /* ---- Deciding which nodes are alive. */
 
+bool health__needs_no_link(const struct loop *l, const struct peer *p)
+{
+    bool spared =
+        is_watched(&l->watched, p->id) ? p->awaited && is_recent(l, p->heard_ms) : l->on_demand;
+    return spared && p->listed && !is_marked_down(l, p);
+}
+
+/* Returns true if all that this node knows of the peer comes from the leader and from gossip. */
+static bool is_distant(const struct loop *l, const struct peer *p)
+{
+    return l->on_demand && !is_watched(&l->watched, p->id);
+}
+
 bool health__is_alive(const struct loop *l, const struct peer *p)
 {
+    if (is_distant(l, p)) return p->listed && !is_marked_down(l, p);
     if (!p->has_status || !peers__is_linked(l, p->id)) return false;
     return is_watched(&l->watched, p->id) ? is_recent(l, p->heard_ms) : !is_marked_down(l, p);
 }
@@ -195,7 +210,7 @@ void health__on_status(struct loop *l, struct peer *from, const union meta_messa
     const struct meta_status *s = &m->status;
     from->heard_ms = l->now_ms;
     from->has_status = true;
-    from->owes_status = false;
+    from->owes_status = from->awaited = from->released = false;
     from->raft_id = s->raft_id;
     from->log_failed = s->log_failed;
     from->offset = s->offset;
@@ -246,7 +261,7 @@ static void send_status(struct loop *l, const struct watched *to)
     buf_init(&full, MEM_CLUSTER);
     for (uint32_t i = 0; i < (all ? l->peers.count : to->count); i++) {
         struct topo_id id = all ? ((const struct peer *)l->peers.at[i])->id : to->ids[i];
-        if (!peers__is_linked(l, id)) continue;
+        if (!loop_link(l, id)) continue;
         struct buf *body = witness && is_witness(l, id) ? &full : &plain;
         if (body->len == 0) encode_status(l, body == &full, body);
         if (body->len > 0) (void)bus_send(l->bus, id, BUS_HEALTH, HEALTH_STATUS, buf_bytes(body));
@@ -284,7 +299,7 @@ static void ask_for_statuses(struct loop *l)
     for (uint32_t i = 0; i < l->peers.count; i++) {
         const struct peer *p = l->peers.at[i];
         bool late = witness && l->now_ms - p->heard_ms >= 2 * period_ms(l);
-        if (!(p->owes_status || late) || !peers__is_linked(l, p->id)) continue;
+        if (!(p->owes_status || late) || !p->has_link || !loop_link(l, p->id)) continue;
         l->statuses_owed = true;
         (void)bus_send(l->bus, p->id, BUS_HEALTH, HEALTH_ASK, BYTES_LIT(""));
     }
@@ -303,13 +318,14 @@ static void send_status_in_turn(struct loop *l)
 }
 
 /* Sends the periodic statuses. CLUSTER SLOTS lists a replica only if it has data, so all nodes
- * are notified when this node gains or loses its data. */
+ * are notified when this node gains or loses its data. Where links are opened on demand, gossip
+ * carries the offsets instead. */
 static void send_statuses(struct loop *l)
 {
-    bool to_all = l->data_is_news;
+    bool to_all = l->data_is_news && !l->on_demand;
     l->data_is_news = false;
     send_status(l, to_all ? &(struct watched){.count = WATCH_ALL} : &l->watched);
-    send_status_in_turn(l);
+    if (!l->on_demand) send_status_in_turn(l);
 }
 
 /* ---- Marking nodes as down or up, on the leader. */
@@ -359,6 +375,7 @@ void health__tick(struct loop *l)
     discount_pause(l);
     health__take_own_log(l);
     update_watched(l);
+    links__choose_mode(l);
     if (loop__leads(l)) check_nodes(l);
     if (l->now_ms < l->status_at_ms) return;
     l->status_at_ms = l->now_ms + period_ms(l);
@@ -413,16 +430,20 @@ struct cluster_peer membership_peer(const struct loop *l, struct topo_id node)
     const struct peer *p = peers__find(l, node);
     if (p == NULL) return (struct cluster_peer){0};
     uint32_t alive;
-    int64_t heard_ms = clock_wall_us(l->opts.ctl.clock) / 1000 - (int64_t)(l->now_ms - p->heard_ms);
-    bool silent = !health__is_alive(l, p);
+    bool silent = !health__is_alive(l, p), distant = is_distant(l, p);
+    /* The leader vouches for a distant node with each of its statuses. */
+    uint64_t age_ms = l->now_ms - (distant && !silent ? l->quorum.heard_ms : p->heard_ms);
+    int64_t heard_ms = clock_wall_us(l->opts.ctl.clock) / 1000 - (int64_t)age_ms;
+    const struct node_vitals *vitals =
+        distant || p->awaited ? gossip_vitals(l->gossip, node) : NULL;
     /* An idle link to a failed node still looks open. */
     bool stale_link = silent && !is_watched(&l->watched, node);
     return (struct cluster_peer){.ping_ms = silent ? heard_ms : 0,
-                                 .pong_ms = p->has_status ? heard_ms : 0,
-                                 .connected = peers__is_linked(l, node) && !stale_link,
+                                 .pong_ms = p->has_status || distant ? heard_ms : 0,
+                                 .connected = loop_may_reach(l, node) && !stale_link,
                                  .suspected = is_suspected(l, p),
                                  .reports = silent ? count_reports(l, node, &alive) : 0,
-                                 .offset = p->offset};
+                                 .offset = vitals != NULL ? vitals->offset : p->offset};
 }
 
 void membership_control(const struct loop *l, struct cluster_control *out)

@@ -118,7 +118,8 @@ void meet__on_dialled(void *loop, const char *address, const struct bus_node *no
         if (m->refused || strcmp(m->address.text, address) != 0) continue;
         m->dialling = false;
         m->is_self = strstr(why, BUS_WHY_SELF) != NULL;
-        bool rejected = why[0] != '\0' && strstr(why, LOOP_WHY_CHANGING) == NULL;
+        bool rejected = why[0] != '\0' && strstr(why, LOOP_WHY_CHANGING) == NULL &&
+                        strstr(why, LOOP_WHY_UNREGISTERED) == NULL;
         m->rejections = rejected ? m->rejections + 1 : 0;
         m->refused = m->rejections == REJECTIONS_MAX;
         (void)snprintf(m->why, sizeof m->why, "%s", why);
@@ -154,7 +155,7 @@ static bool has_ended(const struct loop *l, struct meeting *m)
     const struct peer *p = peers__find(l, m->node);
     uint64_t age_ms = l->now_ms - m->begun_ms;
     bool unanswered = topo_id_is_none(m->node) && age_ms >= NO_ANSWER_MS;
-    if (m->is_self || (p != NULL && p->listed && health__is_alive(l, p))) {
+    if (m->is_self || (p != NULL && p->listed && p->has_status && health__is_alive(l, p))) {
         answer(m, NULL);
     } else if (m->refused) {
         answer(m, m->why);

@@ -1,6 +1,6 @@
 /* cluster/membership/peers.c: keeps the list of peers and their bus links in line with the
- * topology, on the control thread. Every node of the topology is dialled, and a link with any
- * other node is closed after a short while. */
+ * topology, on the control thread. The bus gets the address of every node of the topology, and a
+ * link with any other node is closed after a short while. */
 #include "cluster/control/loop_priv.h"
 #include "shard/base/crc.h"
 #include "shard/base/log.h"

@@ -109,7 +109,8 @@ static void send_message(struct loop *l, struct topo_id to, uint8_t type, uint64
 {
     uint8_t body[MESSAGE_BYTES] = {[8] = flag};
     memcpy(body, &generation, sizeof generation);
-    (void)bus_send(loop_bus(l), to, BUS_META, type, bytes_view(body, sizeof body));
+    if (loop_link(l, to))
+        (void)bus_send(loop_bus(l), to, BUS_META, type, bytes_view(body, sizeof body));
 }
 
 static void answer_questions(struct loop *l)
@@ -159,7 +160,7 @@ static bool is_reachable(struct loop *l, struct topo_id id)
 {
     const struct topo_node *n = topology_node_find(ctl_topology(loop_ctl(l)), id);
     return n != NULL && !n->down &&
-           (topo_id_equal(id, ctl_me(loop_ctl(l))) || bus_find(loop_bus(l), id) != NULL);
+           (topo_id_equal(id, ctl_me(loop_ctl(l))) || loop_may_reach(l, id));
 }
 
 static void stop_awaiting(struct loop *l, size_t place, bool applied)

@@ -1,7 +1,7 @@
 /* node/cluster/discover.c: finds nodes through DNS: the seeds of `cluster-join`, and nodes
  * without a link that announce a host name. A look-up may take seconds, so each round runs on a
  * thread of its own, and the control thread picks up the result in a later tick. A node that has
- * links to its whole cluster looks nothing up. */
+ * all the links it needs looks nothing up. */
 #include <stdio.h>
 
 #include "cluster/membership/membership.h"
@@ -59,7 +59,7 @@ static void *resolve_all(void *arg)
 
 /* ---- on the control thread */
 
-/* Adds look-ups for the nodes that need one. Returns true if some node has no link. */
+/* Adds look-ups for the nodes that need one. Returns true if a needed link is missing. */
 static bool add_lost_nodes(struct loop *l)
 {
     const struct topology *t = ctl_topology(loop_ctl(l));
@@ -68,7 +68,7 @@ static bool add_lost_nodes(struct loop *l)
         const struct topo_node_info *info =
             &topology_node_at(t, lookups.next_node++ % topology_nodes(t))->info;
         if (topo_id_equal(info->id, ctl_me(loop_ctl(l)))) continue;
-        bool lost = bus_find(loop_bus(l), info->id) == NULL;
+        bool lost = loop_misses_link(l, info->id);
         any = any || lost;
         if (!lost && bus_peer_is_added(loop_bus(l), info->id)) continue;
         struct lookup *k = &lookups.at[lookups.count];

@@ -49,7 +49,7 @@ bool cluster_take_link(const struct bus_bulk *bulk)
 static void on_dial(struct loop_post *post, struct loop *l)
 {
     struct dial *d = container_of(post, struct dial, post);
-    if (!node.stopping && loop_bus(l) != NULL && bus_find(loop_bus(l), d->node) != NULL)
+    if (!node.stopping && (loop_link(l, d->node) || loop_may_reach(l, d->node)))
         bus_dial_bulk(loop_bus(l), d->node, BUS_KIND_PROXY, d->tag);
     mem_free(MEM_CLUSTER, d, sizeof *d);
 }

@@ -83,7 +83,7 @@ static void dial_oldest(struct loop *l)
     struct dial *d = waiting;
     waiting = d->next;
     if (waiting == NULL) waiting_tail = &waiting;
-    if (loop_bus(l) != NULL && bus_find(loop_bus(l), d->node) != NULL)
+    if (loop_link(l, d->node) || loop_may_reach(l, d->node))
         bus_dial_bulk(loop_bus(l), d->node, BUS_KIND_PROXY, d->tag);
     else
         on_bulk(&(struct bus_bulk){
@@ -101,14 +101,12 @@ static void dial_some(struct loop *l)
         }
 }
 
-/* Registers on_bulk() at every tick, because the bus is reopened when the node joins another
- * cluster. */
 static void take_bulk(struct loop *l)
 {
-    if (loop_bus(l) != NULL) bus_take_bulk(loop_bus(l), on_bulk);
+    bus_take_bulk(loop_bus(l), on_bulk);
 }
 
-const struct loop_part proxy_loop_part = {.tick = take_bulk, .on_turn = dial_some};
+const struct loop_part proxy_loop_part = {.open = take_bulk, .on_turn = dial_some};
 
 static void queue_dial(struct loop_post *post, struct loop *l)
 {

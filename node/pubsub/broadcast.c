@@ -48,7 +48,6 @@ static void take_outbox(struct loop_post *post, struct loop *l)
 {
     struct buf batch[2];
     (void)post;
-    (void)l;
     (void)pthread_mutex_lock(&outbox.lock);
     outbox.posted = false;
     for (uint32_t i = 0; i < 2; i++) {
@@ -57,7 +56,7 @@ static void take_outbox(struct loop_post *post, struct loop *l)
     }
     (void)pthread_mutex_unlock(&outbox.lock);
     for (uint32_t i = 0; i < 2; i++)
-        if (batch[i].len > 0) broadcast_add(&broadcast, batch[i], i == 1);
+        if (batch[i].len > 0) broadcast_add(&broadcast, l, batch[i], i == 1);
 }
 
 /* ---- Receiving messages from other nodes */

@@ -280,7 +280,7 @@ static void tick(struct loop *l)
     const struct topo_group *g = topology_owner(t, 0);
     tell_at_ms = loop_now_ms(l) + TELL_MS;
     for (uint32_t i = 0; g != NULL && i < g->members_count; i++)
-        if (!topo_id_equal(g->members[i].node, ctl_me(loop_ctl(l))))
+        if (loop_link(l, g->members[i].node))
             (void)bus_send(loop_bus(l), g->members[i].node, BUS_META, META_SENTINEL, BYTES_LIT(""));
 }
 

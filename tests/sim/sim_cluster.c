@@ -20,6 +20,8 @@
 #define DETECTION_MS_MAX (nodes.timeout_ms + 3000u)
 #define GOSSIP_MS_MAX 10000u
 #define SETTLE_MS_MAX 20000u
+/* Five voters, its group, four sources of gossip, and the nodes that happen to pull from it. */
+#define IDLE_LINKS_MAX 28u
 
 static bool prints_figures;
 static uint64_t began_ms;             /* of the fault or change under way */
@@ -62,6 +64,27 @@ static bool has_five_live_voters(uint32_t host)
 static bool has_all_links(uint32_t host)
 {
     return !network_is_dialling(host);
+}
+
+static bool has_few_links(uint32_t host)
+{
+    return nodes.count <= CLUSTER_SMALL_NODES_MAX || votes(host) ||
+           network_links(host) <= IDLE_LINKS_MAX;
+}
+
+static bool has_all_published(uint32_t host)
+{
+    return nodes.at[host].published == nodes.published;
+}
+
+static bool sees_all_connected(uint32_t host)
+{
+    for (uint32_t other = 0; other < nodes.count; other++) {
+        struct cluster_peer seen = membership_peer(nodes.at[host].loop, network_id(other));
+        if (!seen.connected || seen.suspected || seen.offset != nodes.at[other].offset)
+            return false;
+    }
+    return true;
 }
 
 static bool has_version(uint32_t host)
@@ -199,7 +222,7 @@ static void start_up(void)
     nodes.loading = false;
     (void)await(group_is_whole, SETTLE_MS_MAX, "all groups serve");
     (void)await(has_vitals_of_all, SETTLE_MS_MAX, "all nodes have the vitals of all");
-    nodes_run(3000);
+    nodes_run(LINK_IDLE_MS + 3000);
 }
 
 static void idle(void)
@@ -209,6 +232,13 @@ static void idle(void)
     require_no_change(IDLE_MS, "an idle cluster changes nothing");
     for (uint32_t host = 0; host < nodes.count; host++)
         if (!votes(host) && sent_by(host).bytes > most.bytes) most = sent_by(host);
+    uint32_t links = 0;
+    for (uint32_t host = 0; host < nodes.count; host++) {
+        require(has_few_links(host), "an observer's links do not grow with the cluster");
+        require(sees_all_connected(host), "a node without a link is not shown as disconnected");
+        if (!votes(host) && network_links(host) > links) links = network_links(host);
+    }
+    figure("idle, busiest observer: links", links);
     figure("idle, busiest observer: messages sent per second", most.messages * 1000 / IDLE_MS);
     figure("idle, busiest observer: bytes sent per second", most.bytes * 1000 / IDLE_MS);
     figure("idle, leader: messages sent per second", sent_by(leader()).messages * 1000 / IDLE_MS);
@@ -254,6 +284,35 @@ static void spread_vitals(void)
     nodes.at[subject].vitals_flags = VITALS_DISK_HANGS;
     figure("new vitals, from an observer to the last node, ms",
            await(hears_that_subject_hangs, GOSSIP_MS_MAX, "vitals reach all nodes"));
+}
+
+static void publish_without_links(void)
+{
+    begin();
+    subject = some_primary();
+    for (uint32_t i = 0; i < 5; i++, nodes_run(10))
+        node_publish(subject);
+    figure("a PUBLISH after a rest, from an observer to the last node, ms",
+           await(has_all_published, 200 + 2 * nodes.count, "it reaches all nodes"));
+}
+
+/* The links of the last publisher become idle at different times within two seconds. The next
+ * message is sent when the first of them is being released. */
+static void publish_while_links_close(void)
+{
+    const struct loop *l = nodes.at[subject].loop;
+    bool releases = nodes.count <= CLUSTER_SMALL_NODES_MAX;
+    begin();
+    while (!releases) {
+        require(network_now_ms() - began_ms < 2 * LINK_IDLE_MS, "an idle link is released");
+        nodes_run(1);
+        for (uint32_t i = 0; i < l->peers.count; i++)
+            releases |= ((const struct peer *)l->peers.at[i])->released;
+    }
+    begin();
+    node_publish(subject);
+    (void)await(has_all_published, 200 + 2 * nodes.count, "a closing link loses nothing");
+    (void)await(has_few_links, 2 * LINK_IDLE_MS, "the publisher's links close again");
 }
 
 /* Only the next node in the order of ids is sure to ask the subject, and it cannot reach it. */
@@ -402,7 +461,8 @@ static void tell_of_a_replica_without_data(void)
     for (uint64_t offset = 0; offset < 2; offset++) {
         begin();
         nodes.at[subject].offset = offset;
-        (void)await(sees_subject, 2500, "all nodes know whether a replica has data");
+        (void)await(sees_subject, nodes.count > CLUSTER_SMALL_NODES_MAX ? GOSSIP_MS_MAX : 2500,
+                    "all nodes know whether a replica has data");
     }
 }
 
@@ -420,7 +480,7 @@ static void join_and_forget(void)
     node_start(subject);
     membership_meet(nodes.at[subject].loop, &call, nodes.at[some_primary()].address.text);
     (void)await(sees_subject, SETTLE_MS_MAX, "all nodes are linked with a new one");
-    require_no_change(4000, "a join disturbs nobody");
+    require_no_change(LINK_IDLE_MS + 3000, "a join disturbs nobody");
     begin();
     membership_forget(nodes.at[some_primary()].loop, &call, network_id(subject));
     (void)await(has_forgotten_subject, SETTLE_MS_MAX, "all nodes forget it");
@@ -445,6 +505,8 @@ static void run(uint32_t count, uint64_t seed, bool all)
     idle();
     spread_a_change();
     spread_vitals();
+    publish_without_links();
+    if (all) publish_while_links_close();
     lose_one_primary();
     lose_half_of_the_primaries();
     if (all) {
@@ -469,6 +531,7 @@ static void become_large_and_small_again(void)
     nodes_open(CLUSTER_SMALL_NODES_MAX, 1, NODE_TIMEOUT_MS_TEST);
     start_up();
     join_and_forget();
+    idle();
     nodes_close();
 }
 

@@ -471,7 +471,9 @@ def test_a_member_restarts_with_its_clock_set_back(tmp_path):
 
 @pytest.mark.full
 def test_a_large_cluster_is_quiet_and_outlives_its_leader():
-    """Beyond 32 nodes only voters watch everybody. tests/sim/sim_cluster.c goes further, but without the real bus."""
+    """Beyond 32 nodes only voters watch everybody, and other links come and go.
+
+    tests/sim/sim_cluster.c goes further, but without the real bus."""
     with start_cluster(primaries=18, replicas=1, shards=1, args=["--cluster-node-timeout", 3000]) as cluster:
         observer, other = cluster.with_role("observer")[:2]
 
@@ -481,11 +483,36 @@ def test_a_large_cluster_is_quiet_and_outlives_its_leader():
             return int(observer.info()["stats_messages_sent"]) - before
 
         soon(lambda: messages_in_a_second() < 40)  # statuses to all would be 140
-        subscriber = other.client()
-        subscriber.call("SUBSCRIBE", "news")
-        observer.call("PUBLISH", "news", "over an idle link")
-        assert heard(subscriber)[2] == b"over an idle link"
+
+        def rest():
+            """An observer keeps links to five voters, its group and its partners in gossip."""
+            soon(lambda: all(len(node.call("CLUSTER", "LINKS")) <= 24 for node in cluster.with_role("observer")))
+            assert all(line.connected for node in cluster.nodes for line in node.view().values())
+
+        rest()
         soon(lambda: all(len(row) == 4 for row in observer.call("CLUSTER", "SLOTS")))
+        subscribers = [node.client() for node in cluster.nodes]
+        for subscriber in subscribers:
+            subscriber.call("SUBSCRIBE", "news")
+        for i in range(20):  # all nodes dial each other at once
+            for n, node in enumerate(cluster.nodes):
+                node.call("PUBLISH", "news", f"{n} {i}")
+        for subscriber in subscribers:
+            messages = [tuple(map(int, heard(subscriber)[2].split())) for _ in range(20 * 36)]
+            assert all([i for n, i in messages if n == sender] == list(range(20)) for sender in range(36))
+        rest()
+        with observer.client() as client:
+            client.call("CLIENT", "CAPA", "proxy")
+            assert client.call("MSET", *[word for i in range(500) for word in (f"key{i}", i)]) == b"OK"
+            assert client.call("DBSIZE") == 500
+        other.call("ACL", "SETUSER", "app", "on", ">pw")
+        assert all(b"app" in node.call("ACL", "USERS") for node in cluster.nodes)
+        assert not any("wrong-node" in node.log() for node in cluster.nodes)
+        rest()
+        observer.kill()
+        soon(lambda: not any(node.view()[observer.id].connected for node in cluster.alive()))
+        observer.start()
+        cluster.settle()
         leader = cluster.leader()
         leader.kill()
         soon(lambda: all("fail" in node.view()[leader.id].flags for node in cluster.alive()))

@@ -2,6 +2,7 @@
 import json
 import struct
 import threading
+import time
 
 import pytest
 
@@ -11,7 +12,7 @@ from moonlib.copies import make_engines, released_writes
 from moonlib.definitions import all_agree, library, moonctl
 from moonlib.groups import ask, groups_of, hand_over, in_sync, serving, set_mode
 from moonlib.released import released_binary
-from moonlib.resp import Disconnected, ReplyError
+from moonlib.resp import Disconnected, ReplyError, parse, to_python
 from moonlib.server import StartFailed, start_moon
 from test_checkpoint import wait_rewritten
 
@@ -67,6 +68,37 @@ def replace(node, binary, groups):
     node.stop()
     node.start(binary=binary)
     in_sync(next(group for group in groups if node in group))
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)  # it may have to build the release
+def test_a_large_cluster_keeps_all_links_until_its_upgrade_is_finished():
+    with start_cluster(primaries=34, binary=released_binary(), shards=1) as cluster:
+        def upgrade_nodes(nodes):
+            for node in nodes:
+                node.stop()
+                node.start(binary=None)
+                soon(lambda node=node: node.info()["raft_leader"].strip("0") and node.info()["state"] == "ok")
+            cluster.settle()
+
+        def all_hear(publisher):
+            subscribers = [node.client() for node in cluster.nodes]
+            for subscriber in subscribers:
+                subscriber.call("SUBSCRIBE", "news")
+            publisher.call("PUBLISH", "news", publisher.id)
+            for subscriber in subscribers:
+                with subscriber:
+                    assert to_python(parse(subscriber.read_raw()))[2].decode() == publisher.id
+
+        upgrade_nodes(cluster.nodes[::2])
+        time.sleep(20)  # longer than a link may be idle at level 2
+        soon(lambda: all(len(node.call("CLUSTER", "LINKS")) == 33 for node in cluster.nodes))
+        all_hear(cluster.nodes[-1])
+        all_hear(cluster.nodes[-2])
+        upgrade_nodes(cluster.nodes[1::2])
+        assert upgrade(cluster.nodes[0], "finish", "--yes").returncode == 0
+        soon(lambda: all(len(node.call("CLUSTER", "LINKS")) <= 24 for node in cluster.with_role("observer")))
+        all_hear(cluster.with_role("observer")[0])
 
 
 @pytest.mark.full

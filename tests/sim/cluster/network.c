@@ -35,7 +35,7 @@ struct end {
     const struct bus_node *node; /* NULL: no link */
     struct bus_ping ping;
     uint32_t link; /* the same number at both ends */
-    uint32_t dial_at_ms;
+    uint32_t dial_at_ms, needed_until_ms;
     bool wanted, closing, ticks;
 };
 
@@ -47,7 +47,7 @@ struct bus {
     /* Hosts whose ends need ticks: millions of idle links must cost nothing. */
     uint32_t *ticking, ticking_count;
     struct bus_address meet;
-    bool lazy_pings, dialling;
+    bool lazy_pings, on_demand, dialling;
 };
 
 struct host {
@@ -191,10 +191,11 @@ static bool tick_end(struct bus *b, uint32_t host, uint32_t *dials)
     struct end *e = &b->ends[host];
     if (e->node == NULL) {
         e->closing = false;
-        b->dialling |= e->wanted;
-        if (e->wanted && net.now_ms >= e->dial_at_ms && (*dials)++ < BUS_DIALS_PER_TICK)
+        bool wanted = e->wanted && (!b->on_demand || net.now_ms < e->needed_until_ms);
+        b->dialling |= wanted;
+        if (wanted && net.now_ms >= e->dial_at_ms && (*dials)++ < BUS_DIALS_PER_TICK)
             dial(b, host, false);
-        return e->wanted;
+        return wanted;
     }
     enum bus_ping_action action = e->closing ? BUS_PING_CLOSE : tick_ping(b, e);
     if (action == BUS_PING_CLOSE) {
@@ -212,7 +213,7 @@ static void receive(struct bus *b, const struct packet *p)
 {
     struct end *e = &b->ends[p->from];
     bool is_reset = p->channel == BUS_LINK && p->type == RESET;
-    if (e->node == NULL || e->link != p->link) {
+    if (e->node == NULL || e->closing || e->link != p->link) {
         if (!is_reset) signal_to(b, p->from, p->link, RESET);
         return;
     }
@@ -272,6 +273,29 @@ void bus_set_lazy_pings(struct bus *b, bool lazy)
     for (uint32_t i = 0; i < net.count && b->lazy_pings && !lazy; i++)
         (void)wake_end(b, i);
     b->lazy_pings = lazy;
+}
+
+void bus_set_on_demand(struct bus *b, bool on_demand)
+{
+    for (uint32_t i = 0; i < net.count && !on_demand; i++)
+        (void)wake_end(b, i);
+    b->on_demand = on_demand;
+}
+
+void bus_peer_need(struct bus *b, struct topo_id id)
+{
+    wake_end(b, network_host(id))->needed_until_ms = (uint32_t)net.now_ms + BUS_NEED_MS;
+}
+
+void bus_hang_up(struct bus *b, struct topo_id id)
+{
+    wake_end(b, network_host(id))->closing = true;
+}
+
+uint32_t bus_queued(const struct bus *b, struct topo_id to, uint16_t channel)
+{
+    (void)b, (void)to, (void)channel;
+    return 0;
 }
 
 void bus_tick(struct bus *b, uint64_t now_ms)
@@ -410,6 +434,14 @@ uint32_t network_host(struct topo_id id)
 bool network_is_dialling(uint32_t host)
 {
     return net.hosts[host].bus->dialling;
+}
+
+uint32_t network_links(uint32_t host)
+{
+    uint32_t links = 0;
+    for (uint32_t i = 0; i < net.count; i++)
+        links += net.hosts[host].bus->ends[i].node != NULL;
+    return links;
 }
 
 void network_set_side(uint32_t host, uint32_t side)

@@ -21,6 +21,7 @@ uint32_t network_host(struct topo_id id);
 bool network_has_mail(uint32_t host);
 void network_deliver(uint32_t host);
 bool network_is_dialling(uint32_t host);
+uint32_t network_links(uint32_t host);
 /* Nothing passes between hosts of different sides. All begin on side 0. */
 void network_set_side(uint32_t host, uint32_t side);
 /* Nothing passes between these two, until the next call. */

@@ -101,6 +101,47 @@ bool node_serves(uint32_t host)
     return orders->role == GROUP_PRIMARY && orders->service == GROUP_SERVE;
 }
 
+/* ---- published messages, wired as in node/pubsub/broadcast.c */
+
+void node_publish(uint32_t host)
+{
+    struct sim_node *n = &nodes.at[host];
+    struct buf batch = {.tag = MEM_TEST};
+    n->published = ++nodes.published;
+    buf_add(&batch, &n->published, sizeof n->published);
+    broadcast_add(&n->broadcast, n->loop, batch, false);
+    n->due_ms = 0;
+}
+
+static void take_published(struct buf batch)
+{
+    uint32_t number;
+    memcpy(&number, batch.data, sizeof number);
+    require(number == ++nodes.at[running].published, "published messages arrive once and in order");
+    buf_free(&batch);
+}
+
+static struct broadcast *broadcast_of(const struct loop *l)
+{
+    return &((struct sim_node *)l->opts.ctx)->broadcast;
+}
+
+static bool take_piece(struct loop *l, const struct bus_node *from, uint16_t channel, uint8_t type,
+                       struct bytes body)
+{
+    return broadcast_receive(broadcast_of(l), from->id, channel, type, body, take_published);
+}
+
+static void send_pieces(struct loop *l)
+{
+    broadcast_send(broadcast_of(l), l);
+}
+
+static void note_link(struct loop *l, const struct bus_node *node, bool up)
+{
+    broadcast_link(broadcast_of(l), node->id, up);
+}
+
 /* ---- a node */
 
 static uint64_t mono_ns(void *ctx)
@@ -147,14 +188,16 @@ void node_start(uint32_t host)
     static const struct clock clock = {.wall_us = wall_us, .mono_ns = mono_ns};
     static const struct loop_part part = {
         .tick = offer_vitals, .on_turn = step_group, .on_message = take_heartbeat};
-    static const struct loop_part *const parts[] = {&part};
+    static const struct loop_part publishing = {
+        .on_turn = send_pieces, .on_message = take_piece, .on_link = note_link};
+    static const struct loop_part *const parts[] = {&part, &publishing};
     struct sim_node *n = &nodes.at[host];
     char why[LOOP_WHY_BYTES] = "";
     struct loop_opts o = {.has_keys = has_keys,
                           .offset = offset,
                           .bus.announce = n->address.text,
                           .parts = parts,
-                          .parts_count = 1,
+                          .parts_count = COUNT_OF(parts),
                           .ctx = n};
     o.ctl = (struct ctl_opts){
         .io = io_sim_open(n->machine),
@@ -183,6 +226,7 @@ void node_stop(uint32_t host)
     struct sim_node *n = &nodes.at[host];
     loop_close(n->loop);
     group_free(n->group);
+    broadcast_free(&n->broadcast);
     n->loop = NULL;
 }
 

@@ -3,6 +3,7 @@
 #ifndef MOON_TESTS_SIM_CLUSTER_NODES_H
 #define MOON_TESTS_SIM_CLUSTER_NODES_H
 
+#include "cluster/control/broadcast.h"
 #include "cluster/control/loop_priv.h" /* lint: allow private-headers, it turns the loop and looks inside */
 #include "cluster/failover/failover.h"
 #include "shard/base/rng.h"
@@ -21,6 +22,8 @@ struct sim_node {
     uint64_t leader_cpu_ns; /* real, of its turns as the leader */
     uint64_t offset;        /* of replication, as its status tells it */
     uint32_t vitals_flags;
+    struct broadcast broadcast;
+    uint32_t published; /* the number of the last published message that it has received */
     char ip[16];
     struct bus_address address;
 };
@@ -30,6 +33,7 @@ extern struct sim_nodes {
     uint32_t count; /* without the spare one */
     struct rng rng;
     uint32_t timeout_ms; /* cluster-node-timeout */
+    uint32_t published;  /* the number of the last message that node_publish() sent */
     bool loading;        /* groups do nothing yet */
 } nodes;
 
@@ -43,6 +47,8 @@ void nodes_run(uint64_t ms); /* and requires that no group ever has two primarie
 void nodes_lay_out(void);
 
 void node_start(uint32_t host);
+/* Each node requires that it receives all such messages once and in order. */
+void node_publish(uint32_t host);
 void node_stop(uint32_t host);   /* its disk is left in order */
 bool node_serves(uint32_t host); /* as a primary with a lease */
 static inline const struct topology *node_topology(uint32_t host)
