@@ -1,6 +1,7 @@
 #include "engines/array/array.h"
 
 #include "engines/array/effects.h"
+#include "shard/base/compact.h"
 
 static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "a word's first byte is its lowest");
 
@@ -252,6 +253,23 @@ bool array_free_slice(struct engine_value *v, uint32_t max)
     }
     mem_free(MEM_ENGINE, a, sizeof *a);
     return true;
+}
+
+/* Each call moves one slice with its texts. at[0] is the first index of the next slice. */
+bool array_compact(struct engine_value **v, uint64_t at[static 2])
+{
+    if (at[0] == 0) *v = mem_move(*v, sizeof(struct array));
+    struct idtree_cursor c = idtree_from(&array_of(*v)->slices, slice_id(at[0]));
+    if (c.leaf == NULL) return false;
+    struct array_slice *s = idtree_at(c)->item;
+    idtree_at(c)->item = s = mem_move(s, slice_bytes(s->cap));
+    for (array_word *w = s->words; w < s->words + count_bits(s->used); w++)
+        if (!(*w & 1))
+            *w = (uintptr_t)mem_move((void *)(uintptr_t)*w,
+                                     sizeof(struct long_text) + text_of(w).len);
+    idtree_step(&c, false);
+    if (c.leaf != NULL) at[0] = idtree_at(c)->id.ms;
+    return c.leaf != NULL;
 }
 
 bool array_check(const struct engine_value *v)

@@ -72,6 +72,7 @@ void array_delete(struct array *a, uint64_t low, uint64_t high);
 /* Hooks of the key type. */
 struct engine_value *array_create(void);
 bool array_free_slice(struct engine_value *v, uint32_t max);
+bool array_compact(struct engine_value **v, uint64_t at[static 2]);
 bool array_check(const struct engine_value *v);
 
 #endif

@@ -190,6 +190,7 @@ const struct engine_type array_type = {
     .dump_name = "moon-arry",
     .id = 10,
     .may_be_offloaded = true,
+    .compact = array_compact,
     .create = array_create,
     .free_slice = array_free_slice,
     .apply = apply,

@@ -2,9 +2,11 @@
 #include "engines/json/document.h"
 
 #include "engines/json/tree.h"
+#include "shard/base/compact.h"
 #include "shard/base/xxh3.h"
 
 #define GROWTH_MAX 6u /* of memory for a byte of an effect */
+#define COMPACT_STEP_BYTES 8192
 #define PIECE_BYTES (ENGINE_PIECE_BYTES / 2)
 
 struct frozen {
@@ -133,6 +135,18 @@ static bool free_slice(struct engine_value *v, uint32_t max)
     move_root(d, ROOT_NONE);
     mem_free(MEM_ENGINE, d, sizeof *d);
     return true;
+}
+
+static bool compact(struct engine_value **v, uint64_t at[static 2])
+{
+    if (at[0] == 0) *v = mem_move(*v, sizeof(struct document));
+    struct document *d = document_of(*v);
+    if (d->place == ROOT_OUTSIDE && at[0] == 0) d->outside = mem_move(d->outside, d->size);
+    json_ref root = json_root(*v);
+    if (root == NULL) return false;
+    tree_compact(root, (int64_t)at[0], (int64_t)at[0] + COMPACT_STEP_BYTES);
+    at[0] += COMPACT_STEP_BYTES;
+    return at[0] < tree_bytes_below(root);
 }
 
 /* ---- applying */
@@ -276,6 +290,7 @@ const struct engine_type json_type = {
     .apply = apply,
     .save = save,
     .freeze = freeze,
+    .compact = compact,
     .forms = &json_form,
     .forms_count = 1,
     .as_commands = json_as_commands,

@@ -2,6 +2,8 @@
  * sparse ones are not merged, because a node never takes much more memory than its items do. */
 #include "engines/json/tree.h"
 
+#include "shard/base/compact.h"
+
 #define CHILDREN_MAX 31u
 
 struct json_node {
@@ -353,6 +355,35 @@ void tree_add_text(struct json_tree *t, struct bytes more)
     struct json_node *n =
         t->root == NULL ? new_node(TREE_TEXT, 0, more, 0) : splice(own(t), t->count, 0, more);
     *t = (struct json_tree){n, n->used, n->size};
+}
+
+/* ---- compaction */
+
+static void compact_node(struct json_tree *t, int64_t from, int64_t to)
+{
+    if (t->root == NULL || t->root->references > 1 || to <= 0 || from >= t->bytes) return;
+    if (from <= 0) t->root = mem_move(t->root, t->root->size);
+    struct json_node *n = t->root;
+    int64_t at = n->size;
+    for (uint32_t i = 0; n->height > 0 && i < n->count; i++) {
+        compact_node(&children(n)[i].tree, from - at, to - at);
+        at += children(n)[i].tree.bytes;
+    }
+    if (n->height > 0 || t->bytes == n->size) return;
+    EACH_VALUE (v, n->kind, n->data, n->data + n->used) {
+        tree_compact(v, from - at, to - at);
+        at += (int64_t)tree_bytes_below(v);
+    }
+}
+
+void tree_compact(json_ref v, int64_t from, int64_t to)
+{
+    if (!json_is_large(v)) return;
+    struct json_large large = json_large_of(v);
+    compact_node(&large.items, from, to);
+    compact_node(&large.names, from - large.items.bytes, to - large.items.bytes);
+    memcpy((uint8_t *)(uintptr_t)v + 1, &large,
+           *v == TAG_LARGE_OBJECT ? sizeof large : sizeof large.items);
 }
 
 /* ---- checking */

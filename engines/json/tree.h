@@ -42,6 +42,8 @@ void tree_retain(json_ref v);
 /* `later` NULL: frees at once. Else it collects the nodes for tree_free_some(), which returns true when none is left. */
 void tree_release(json_ref v, struct buf *later);
 bool tree_free_some(struct buf *later, uint32_t max);
+/* Moves the nodes that begin in a range of the tree_bytes_below(v) bytes, taken in preorder. Shared nodes stay. */
+void tree_compact(json_ref v, int64_t from, int64_t to);
 bool tree_check(json_ref v);
 
 #endif

@@ -3,6 +3,7 @@
 
 #include "engines/sketch/edit.h"
 #include "shard/base/assert.h"
+#include "shard/base/compact.h"
 
 struct sketch *sketch_new(const struct sketch_kind *kind)
 {
@@ -242,6 +243,18 @@ static bool as_json(struct bytes effect, struct buf *out)
     return true;
 }
 
+/* Each call moves one plane. */
+static bool compact(struct engine_value **v, uint64_t at[static 2])
+{
+    if (at[0] == 0) *v = mem_move(*v, sketch_of(*v)->kind->size);
+    struct sketch *s = sketch_of(*v);
+    if (at[0] >= s->planes_count) return false;
+    if (at[0] == 0) s->planes = mem_move(s->planes, s->planes_count * sizeof *s->planes);
+    struct plane *p = &s->planes[at[0]++];
+    p->data = mem_move(p->data, plane_block_bytes(p->bytes));
+    return at[0] < s->planes_count;
+}
+
 // clang-format off
 #define HOOKS(kind)                                                                              \
     static struct engine_value *kind##_create(void) { return &sketch_new(&kind##_kind)->value; } \
@@ -252,7 +265,7 @@ HOOKS(bloom) HOOKS(cuckoo) HOOKS(counts) HOOKS(topk) HOOKS(tdigest)
     {.name = redis_name, .dump_name = own_name, .id = number, .create = kind##_create, .free_slice = free_slice,                  \
      .apply = apply,        .save = sketch_save, .freeze = sketch_freeze, .forms = &kind##_form, .forms_count = 1,                \
      .as_commands = kind##_as_commands, .len = count_elements, .bytes = count_bytes, .saved_bytes = saved_bytes,                  \
-     .digest = sketch_digest, .check = check, .as_json = as_json, .may_be_offloaded = true}
+     .digest = sketch_digest, .check = check, .as_json = as_json, .compact = compact, .may_be_offloaded = true}
 const struct engine_type sketch_types[SKETCH_TYPES] = {
     [TYPE_BLOOM] = TYPE(bloom, 16, "MBbloom--", "moon-bf--"),
     [TYPE_CUCKOO] = TYPE(cuckoo, 17, "MBbloomCF", "moon-cf--"),

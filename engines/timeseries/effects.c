@@ -5,6 +5,7 @@
 #include "engines/timeseries/labels.h"
 #include "engines/timeseries/rules.h"
 #include "shard/base/assert.h"
+#include "shard/base/compact.h"
 
 const char *const policy_names[KEEP_SUM + 1] = {NULL,  "block", "last", "first",
                                                 "min", "max",   "sum"};
@@ -263,6 +264,20 @@ static void hand_over(struct engine_value *from, struct engine_value *to)
     labels_hand_over(series_of(from), series_of(to));
 }
 
+/* Each call moves one chunk. */
+static bool compact(struct engine_value **v, uint64_t at[static 2])
+{
+    if (at[0] == 0) *v = mem_move(*v, sizeof(struct series));
+    struct series *s = series_of(*v);
+    for (uint32_t i = 0; at[0] == 0 && s->index != NULL && i <= s->labels_count; i++)
+        s->postings[i].series = s;
+    if (at[0] >= s->chunks_count) return false;
+    if (at[0] == 0) s->chunks = mem_move(s->chunks, s->chunks_room * sizeof(struct chunk *));
+    struct chunk **c = &s->chunks[at[0]++];
+    *c = mem_move(*c, sizeof **c + (*c)->room);
+    return at[0] < s->chunks_count;
+}
+
 static bool link_at(const struct engine_value *v, uint32_t i, struct bytes *name_out)
 {
     const struct series *s = series_of(v);
@@ -315,6 +330,7 @@ const struct engine_type series_type = {
     .apply = apply,
     .save = series_save,
     .freeze = series_freeze,
+    .compact = compact,
     .committed = committed,
     .stand_in = stand_in_for,
     .hand_over = hand_over,

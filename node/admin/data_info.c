@@ -40,7 +40,9 @@ static struct compaction_stats sum_compaction(void)
         sum.hits += stat_get(&one->hits);
         sum.misses += stat_get(&one->misses);
         sum.cycles += stat_get(&one->cycles);
-        sum.spent_us += stat_get(&one->spent_us);
+        sum.spent_ns += stat_get(&one->spent_ns);
+        if (stat_get(&one->slice_ns_max) > sum.slice_ns_max)
+            sum.slice_ns_max = stat_get(&one->slice_ns_max);
     }
     return sum;
 }
@@ -105,7 +107,8 @@ void keys_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "active_defrag_hits", compaction.hits);
     info_u64(w, "active_defrag_misses", compaction.misses);
     info_u64(w, "active_defrag_cycles", compaction.cycles);
-    info_u64(w, "active_defrag_cpu_milliseconds", compaction.spent_us / 1000);
+    info_u64(w, "active_defrag_cpu_milliseconds", compaction.spent_ns / 1000000);
+    info_u64(w, "active_defrag_slice_max_usec", compaction.slice_ns_max / 1000);
 }
 
 void keyspace_info(struct info_writer *w, const struct info_sums *t)

@@ -3,6 +3,7 @@
 #include "shard/base/budget.h"
 
 #include "shard/base/assert.h"
+#include "shard/base/compact.h"
 #include "shard/base/hash.h"
 #include "shard/base/mem_priv.h"
 #include "shard/base/scope.h"
@@ -141,6 +142,8 @@ bool work_memory_change(struct work_memory *m, size_t bytes)
         return true;
     }
     uint64_t limit = budget_limit(budget_use());
+    /* What earlier work has freed is still resident, and another thread's heap cannot reuse it. */
+    if ((uint64_t)memory_budget.held + bytes - m->held > limit / 8) mem_release_soon();
     return grow(m, bytes, bytes <= OWN_BYTES ? UINT64_MAX : limit, limit);
 }
 

@@ -13,6 +13,11 @@ MUST_CHECK void *mem_move(void *p, size_t bytes);
 MUST_CHECK void *slab_move(void *p, size_t bytes);
 /* For a block that others must find while it moves: true if it should. The caller then allocates, copies and frees. */
 bool slab_should_move(const void *p, size_t bytes);
+/* Returns false if slab_move() would surely leave that block alone. It does not read `p`, which may be any number. */
+bool slab_may_move(const void *p, size_t bytes);
+/* Call it before each cycle. A thrifty cycle leaves nearly full pages and size classes alone, because emptying those costs many
+ * copies for little. */
+void mem_begin_moves(bool thrifty);
 /* What this thread has moved so far. */
 extern _Thread_local struct moved {
     uint64_t blocks, bytes, left_alone;
@@ -25,6 +30,16 @@ bool slab_finish_step(void);
 /* After a plan, until it says false: shows a few blocks of the picked runs, one run after the other, free blocks too. `each` may
  * move the block. Afterwards another plan may add further runs. */
 bool slab_sweep_step(void (*each)(void *ctx, void *block, size_t bytes), void *ctx);
+/* The run of blocks that `block` lies in: `count` of `bytes` each, of which `used` are out. Under sanitizers there are none. */
+struct slab_run {
+    uint8_t *first;
+    uint32_t count, used, bytes;
+};
+struct slab_run slab_run_of(const void *block);
+/* After a sweep, until it says false: shows each run that is in use. */
+bool slab_next_run(struct slab_run *out);
+/* Until the next call, the run of that block gets no new blocks, and slab_move() moves its own. `block` may be NULL. */
+void slab_vacate(const void *block);
 /* Gives some pages that hold no block back to the kernel. True: there are more. */
 bool slab_release_step(void);
 
@@ -33,7 +48,7 @@ struct resident {
     uint64_t bytes, wasted;
 };
 struct resident mem_resident(void);
-/* From now on the heap gives freed pages back within a tenth of a second, not a whole one. */
-void mem_release_sooner(void);
+/* Has another thread give the heap's free pages back now, instead of within a second. It needs mem_background(). */
+void mem_release_soon(void);
 
 #endif

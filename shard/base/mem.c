@@ -13,6 +13,8 @@
 #include <fcntl.h>
 #include <malloc.h>
 #include <pthread.h>
+#include <semaphore.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -30,8 +32,24 @@ _Thread_local struct mem__thread mem__self;
 static pthread_mutex_t threads_lock = PTHREAD_MUTEX_INITIALIZER;
 static struct mem__thread *threads;
 static int64_t ended[MEM__COUNTERS]; /* left by threads that are gone */
+static atomic_bool has_background;
 static pthread_key_t thread_key;
 static pthread_once_t thread_key_once = PTHREAD_ONCE_INIT;
+
+_Thread_local bool mem__is_thrifty;
+/* For each size class, how many blocks in a row lay among pages that were full enough. After DENSE_IN_A_ROW of them, only one block
+ * in sixteen is looked at. Some must be, because each thread's heap has pages of its own. */
+#define DENSE_IN_A_ROW 32u
+static _Thread_local uint8_t dense_answers[64];
+
+#define HEAP_SLAB_BYTES_MAX 14336u /* A larger block has pages of its own. */
+
+static uint8_t *dense_answers_of(size_t bytes)
+{
+    bytes = mem__class_bytes(bytes);
+    unsigned lg = 63u - (unsigned)__builtin_clzll(bytes);
+    return &dense_answers[4 * lg + (bytes >> (lg - 2) & 3)];
+}
 
 /* ---- the heap below: jemalloc, or the sanitizer's */
 
@@ -102,7 +120,7 @@ static void *heap_move(void *p, size_t bytes)
     free(p);
     return to;
 }
-static void heap_release_sooner(void) {}
+static void heap_release(void) {}
 static const char heap_name[] = "libc";
 static bool heap_background(bool on)
 {
@@ -173,18 +191,21 @@ static void heap_stats(struct mem_stats *out)
     out->mapped_bytes = heap_stat("stats.mapped");
     out->retained_bytes = heap_stat("stats.retained");
 }
-static void heap_purge(void)
+static void heap_release(void)
 {
     char name[32];
     (void)snprintf(name, sizeof name, "arena.%u.purge", (unsigned)MALLCTL_ARENAS_ALL);
-    (void)mallctl("thread.tcache.flush", NULL, NULL, NULL, 0);
     (void)mallctl(name, NULL, NULL, NULL, 0);
+}
+static void heap_purge(void)
+{
+    (void)mallctl("thread.tcache.flush", NULL, NULL, NULL, 0);
+    heap_release();
 }
 static void heap_report(void (*write)(void *ctx, const char *text), void *ctx)
 {
     malloc_stats_print(write, ctx, NULL);
 }
-#define HEAP_SLAB_BYTES_MAX 14336u /* A larger block has pages of its own. */
 
 /* The answer to experimental.utilization.query. A slab is jemalloc's run of pages, and a bin has all slabs of one size. */
 struct utilization {
@@ -192,18 +213,24 @@ struct utilization {
     size_t free, blocks, slab_bytes, bin_free, bin_blocks;
 };
 /* As Redis decides: a block leaves a slab that is emptier than the others of its bin. */
-static bool lies_badly(void *p)
+static bool lies_badly(void *p, size_t bytes)
 {
     static _Thread_local size_t mib[3], mib_len;
     struct utilization u;
+    uint8_t *dense = dense_answers_of(bytes);
     size_t len = sizeof u;
     if (mib_len == 0) {
         mib_len = COUNT_OF(mib);
         (void)mallctlnametomib("experimental.utilization.query", mib, &mib_len);
     }
-    if (mallctlbymib(mib, mib_len, &u, &len, &p, sizeof p) != 0 || u.free == 0 ||
-        u.bin_free < 2 * u.blocks)
+    if (mallctlbymib(mib, mib_len, &u, &len, &p, sizeof p) != 0) return false;
+    if (u.bin_free < 2 * u.blocks ||
+        (mem__is_thrifty && (u.bin_free < u.bin_blocks / 16 || u.bin_free * bytes < 128u << 10))) {
+        if (*dense < DENSE_IN_A_ROW) ++*dense;
         return false;
+    }
+    *dense = 0;
+    if (u.free == 0) return false;
     if ((uintptr_t)p - (uintptr_t)u.next_slab < u.slab_bytes) return false;
     return (u.blocks - u.free) * u.bin_blocks * 8 <= (u.bin_blocks - u.bin_free) * u.blocks * 9;
 }
@@ -211,25 +238,12 @@ static bool lies_badly(void *p)
 static void *heap_move(void *p, size_t bytes)
 {
     bytes = mem__class_bytes(bytes);
-    void *to =
-        bytes <= HEAP_SLAB_BYTES_MAX && lies_badly(p) ? mallocx(bytes, MALLOCX_TCACHE_NONE) : NULL;
+    void *to = mem__may_move(p, bytes) && lies_badly(p, bytes) ? mallocx(bytes, MALLOCX_TCACHE_NONE)
+                                                               : NULL;
     if (to == NULL) return NULL;
     memcpy(to, p, bytes);
     sdallocx(p, bytes, MALLOCX_TCACHE_NONE);
     return to;
-}
-static void heap_release_sooner(void)
-{
-    ssize_t ms = 100;
-    unsigned arenas = 0;
-    size_t len = sizeof arenas;
-    char name[48];
-    (void)mallctl("arenas.dirty_decay_ms", NULL, NULL, &ms, sizeof ms);
-    (void)mallctl("arenas.narenas", &arenas, &len, NULL, 0);
-    for (unsigned i = 0; i < arenas; i++) {
-        (void)snprintf(name, sizeof name, "arena.%u.dirty_decay_ms", i);
-        (void)mallctl(name, NULL, NULL, &ms, sizeof ms);
-    }
 }
 static const char heap_name[] = "jemalloc";
 static bool heap_background(bool on)
@@ -553,13 +567,54 @@ struct resident mem_resident(void)
     return (struct resident){.bytes = own, .wasted = own > live ? own - live : 0};
 }
 
-void mem_release_sooner(void)
+/* jemalloc's own thread looks only ten times a second, in which a few queries can free and take the work budget several times. */
+static sem_t release_wanted;
+static atomic_bool releaser_waits;
+
+static void *release_when_wanted(void *unused)
+{
+    (void)pthread_setname_np(pthread_self(), "release");
+    for (;;) {
+        releaser_waits = true;
+        while (sem_wait(&release_wanted) != 0)
+            continue;
+        heap_release();
+    }
+    return unused;
+}
+
+static void start_releaser(void)
+{
+    pthread_t thread;
+    sigset_t all, before;
+    (void)sem_init(&release_wanted, 0, 0);
+    (void)sigfillset(&all);
+    (void)pthread_sigmask(SIG_SETMASK, &all, &before);
+    if (pthread_create(&thread, NULL, release_when_wanted, NULL) == 0) (void)pthread_detach(thread);
+    (void)pthread_sigmask(SIG_SETMASK, &before, NULL);
+}
+
+void mem_release_soon(void)
 {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
-    pthread_once(&once, heap_release_sooner);
+    if (!has_background) return;
+    (void)pthread_once(&once, start_releaser);
+    if (releaser_waits && atomic_exchange(&releaser_waits, false)) (void)sem_post(&release_wanted);
 }
 
 _Thread_local struct moved mem_moved;
+
+void mem_begin_moves(bool thrifty)
+{
+    mem__is_thrifty = thrifty;
+    memset(dense_answers, 0, sizeof dense_answers);
+}
+
+bool mem__may_move(const void *p, size_t bytes)
+{
+    return bytes <= HEAP_SLAB_BYTES_MAX && (*dense_answers_of(bytes) < DENSE_IN_A_ROW ||
+                                            (uintptr_t)p * UINT64_C(0x9e3779b97f4a7c15) >> 60 == 0);
+}
 
 void *mem_move(void *p, size_t bytes)
 {
@@ -577,7 +632,9 @@ const char *mem_allocator_name(void)
 
 bool mem_background(bool on)
 {
-    return heap_background(on);
+    bool done = heap_background(on);
+    has_background = on && done;
+    return done;
 }
 
 void mem_report(void (*write)(void *ctx, const char *text), void *ctx)

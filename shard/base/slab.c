@@ -138,6 +138,29 @@ bool slab_release_step(void)
     return false;
 }
 
+struct slab_run slab_run_of(const void *block)
+{
+    (void)block;
+    return (struct slab_run){.count = 0};
+}
+
+bool slab_next_run(struct slab_run *out)
+{
+    (void)out;
+    return false;
+}
+
+void slab_vacate(const void *block)
+{
+    (void)block;
+}
+
+static bool may_be_leaving(const void *p)
+{
+    (void)p;
+    return true;
+}
+
 static bool is_leaving(const void *p)
 {
     (void)p;
@@ -205,6 +228,7 @@ static_assert(sizeof(struct chunk) <= CHUNK_HEAD_BYTES, "the head is one page");
 static_assert(CHUNK_RUNS == 32, "one bit per run in a u32");
 #define ALL_IDLE UINT32_MAX
 
+#define PICKED_BITS 16384u
 #define FILL_LEVELS 16u
 struct class_plan {
     uint32_t runs
@@ -219,10 +243,13 @@ struct slab {
     uint32_t used_runs;   /* of a class */
     uint32_t dirty_runs;  /* idle, pages perhaps resident */
     uint32_t idle_chunks; /* chunks whose runs are all idle */
-    enum { PLAN_NONE, PLAN_COUNTS, PLAN_PICKS, PLAN_MADE, PLAN_ENDS } phase;
+    enum { PLAN_NONE, PLAN_COUNTS, PLAN_PICKS, PLAN_MADE, PLAN_SHOWS, PLAN_ENDS } phase;
     struct chunk *plan_at;           /* the next chunk of that phase */
     uint32_t sweep_run, sweep_block; /* in that chunk */
-    struct class_plan *plan;         /* by class, while it is being made */
+    uint64_t picked[PICKED_BITS /
+                    64];     /* a bit for each picked run, by its address; runs may share one */
+    struct run *vacated;     /* by slab_vacate(); it is leaving, but in no plan */
+    struct class_plan *plan; /* by class, while it is being made */
 };
 
 /* Stands for "no run": no blocks, so every allocation from it takes the slow path. */
@@ -393,6 +420,7 @@ static COLD void run_retire(struct slab *s, struct run *r)
     struct chunk *c = chunk_of(r);
     uint32_t index = (uint32_t)(r - c->runs);
     if (!r->leaving) list_unlink(s, r);
+    if (r == s->vacated) s->vacated = NULL;
     s->used_runs--;
     mem__count(MEM__SLAB_RUNS, -(int64_t)RUN_BYTES);
     if (c->idle != 0) open_unlink(s, c);
@@ -515,11 +543,16 @@ static void choose_levels(struct slab *s)
         struct class_plan *plan = &s->plan[class];
         uint64_t spare = plan->free_blocks / (RUN_BYTES / (class * STEP_BYTES));
         for (uint32_t level = 0; level < FILL_LEVELS; level++) {
-            if (level == FILL_LEVELS - 1) spare = 0;
+            if (level == (mem__is_thrifty ? FILL_LEVELS - 2 : FILL_LEVELS - 1)) spare = 0;
             if (plan->runs[level] > spare) plan->runs[level] = (uint32_t)spare;
             spare -= plan->runs[level];
         }
     }
+}
+
+static uint32_t picked_bit(const void *p)
+{
+    return (uint32_t)((uintptr_t)p / RUN_BYTES % PICKED_BITS);
 }
 
 /* A run that was once full and is now nearly empty goes even if it is the last of its class: a new one touches fewer pages. */
@@ -535,14 +568,40 @@ static void pick_run(struct slab *s, struct chunk *c, uint32_t index)
     if (*wanted > 0) --*wanted;
     list_unlink(s, r);
     r->listed = r->leaving = true;
+    s->picked[picked_bit(r->end - 1) / 64] |= UINT64_C(1) << picked_bit(r->end - 1) % 64;
+}
+
+static bool may_be_leaving(const void *p)
+{
+    return self_get()->picked[picked_bit(p) / 64] >> picked_bit(p) % 64 & 1;
 }
 
 static void keep_run(struct slab *s, struct chunk *c, uint32_t index)
 {
     struct run *r = &c->runs[index];
-    if (!r->leaving) return;
+    if (!r->leaving || r == s->vacated) return;
     r->listed = r->leaving = r->swept = false;
     list_link(s, r);
+}
+
+struct slab_run slab_run_of(const void *block)
+{
+    const struct run *r = &chunk_of(block)->runs[run_index(block)];
+    uint8_t *first = run_start(chunk_of(block), run_index(block));
+    uint32_t bytes = r->class * STEP_BYTES;
+    return (struct slab_run){first, (uint32_t)(r->fresh - first) / bytes, r->used, bytes};
+}
+
+void slab_vacate(const void *block)
+{
+    struct slab *s = self_get();
+    struct run *r = s->vacated;
+    s->vacated = NULL;
+    if (r != NULL) keep_run(s, chunk_of(r), (uint32_t)(r - chunk_of(r)->runs));
+    if (block == NULL) return;
+    r = s->vacated = &chunk_of(block)->runs[run_index(block)];
+    if (r->listed && !r->leaving) list_unlink(s, r);
+    r->listed = r->leaving = r->swept = true;
 }
 
 /* False: there is no further chunk. */
@@ -566,7 +625,7 @@ static void drop_plan(struct slab *s)
 bool slab_plan_step(void)
 {
     struct slab *s = self_get();
-    if (s->phase == PLAN_MADE) s->phase = PLAN_NONE;
+    if (s->phase == PLAN_MADE || s->phase == PLAN_SHOWS) s->phase = PLAN_NONE;
     assert(s->phase <= PLAN_PICKS);
     if (s->phase != PLAN_NONE && visit_chunk(s, s->phase == PLAN_COUNTS ? count_run : pick_run))
         return true;
@@ -600,11 +659,30 @@ bool slab_sweep_step(void (*each)(void *ctx, void *block, size_t bytes), void *c
     struct slab *s = self_get();
     size_t bytes;
     assert(s->phase == PLAN_MADE);
-    for (uint32_t i = 0; i < 64 && s->plan_at != NULL; i++) {
+    for (uint32_t i = 0; i < 32 && s->plan_at != NULL; i++) {
         void *block = next_to_sweep(s, &bytes);
         if (block != NULL) each(ctx, block, bytes);
     }
     return s->plan_at != NULL;
+}
+
+bool slab_next_run(struct slab_run *out)
+{
+    struct slab *s = self_get();
+    if (s->phase == PLAN_MADE) {
+        s->phase = PLAN_SHOWS;
+        s->plan_at = s->chunks;
+        s->sweep_run = 0;
+    }
+    assert(s->phase == PLAN_SHOWS);
+    for (struct chunk *c; (c = s->plan_at) != NULL; s->plan_at = c->next, s->sweep_run = 0)
+        while (s->sweep_run < CHUNK_RUNS) {
+            uint32_t index = s->sweep_run++;
+            if (c->idle >> index & 1) continue;
+            *out = slab_run_of(run_start(c, index));
+            return true;
+        }
+    return false;
 }
 
 bool slab_finish_step(void)
@@ -617,6 +695,7 @@ bool slab_finish_step(void)
     }
     if (visit_chunk(s, keep_run)) return true;
     s->phase = PLAN_NONE;
+    memset(s->picked, 0, sizeof s->picked);
     return false;
 }
 
@@ -649,9 +728,13 @@ bool slab_release_step(void)
     return false;
 }
 
+/* A block also leaves a run that has lost two thirds of its blocks, unless new ones go there. */
 static bool is_leaving(const void *p)
 {
-    return chunk_of(p)->runs[run_index(p)].leaving;
+    const struct run *r = &chunk_of(p)->runs[run_index(p)];
+    size_t touched = (size_t)(r->fresh - run_start(chunk_of(p), run_index(p)));
+    return r->leaving || (r != r->owner->heads[r->class] &&
+                          (size_t)r->used * r->class * STEP_BYTES * 3 < touched);
 }
 
 /* The head has no block left: drop full runs, then find or make one with room. */
@@ -755,6 +838,11 @@ void *slab_move(void *p, size_t bytes)
     mem_moved.blocks++;
     mem_moved.bytes += bytes;
     return to;
+}
+
+bool slab_may_move(const void *p, size_t bytes)
+{
+    return bytes > SLAB_BYTES_MAX ? mem__may_move(p, bytes) : may_be_leaving(p);
 }
 
 bool slab_should_move(const void *p, size_t bytes)

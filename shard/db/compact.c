@@ -11,12 +11,11 @@ struct visit {
     struct db_lap *lap;
 };
 
-static bool must_stay(const struct visit *v, const struct record *r)
+static bool must_stay(struct keyspace *ks, const struct db_lap *lap, const struct record *r)
 {
-    struct keyspace *ks = v->ks;
     return (ks->walk.held != NULL && db_walk_holds(ks, r)) ||
            (ks->tier != NULL && ks->tier->reads(ks->tier, r)) ||
-           (v->lap->is_held != NULL && v->lap->is_held(v->lap->ctx, r));
+           (lap->is_held != NULL && lap->is_held(lap->ctx, r));
 }
 
 /* True: there is more. */
@@ -30,7 +29,7 @@ static bool compact_some(struct record *r, struct value_cursor *cursor)
 static void *move_record(void *visit, void *item)
 {
     const struct visit *v = visit;
-    if (must_stay(v, item)) return item;
+    if (must_stay(v->ks, v->lap, item)) return item;
     struct record *r = record_compact(item);
     if (record_is_full(r) && compact_some(r, &(struct value_cursor){.at = {0}})) {
         struct bytes name = record_key(r);
@@ -48,7 +47,7 @@ static void compact_large(const struct visit *v)
     size_t start = lap->later.len - sizeof len - len;
     struct db_key key = db_key((uint8_t)lap->db, bytes_view(lap->later.data + start, len));
     struct record *r = db_peek(v->ks, &key);
-    if (r != NULL && !must_stay(v, r) && compact_some(r, &lap->cursor)) return;
+    if (r != NULL && !must_stay(v->ks, v->lap, r) && compact_some(r, &lap->cursor)) return;
     lap->later.len = start;
     lap->cursor = (struct value_cursor){.at = {0}};
 }
@@ -75,9 +74,9 @@ bool db_compact_step(struct keyspace *ks, struct db_lap *lap)
     return false;
 }
 
-/* Any bytes are safe to look at: only the table can tell that the block is a record. */
-static bool may_be_record(const struct record *r, size_t bytes)
+bool db_may_be_record(const void *block, size_t bytes)
 {
+    const struct record *r = block;
     size_t key_at = record__key_offset(r);
     return key_at <= bytes && record_key(r).len <= bytes - key_at && record_block_bytes(r) == bytes;
 }
@@ -85,14 +84,30 @@ static bool may_be_record(const struct record *r, size_t bytes)
 void db_compact_block(struct keyspace *ks, struct db_lap *lap, void *block, size_t bytes)
 {
     struct table_pos pos;
-    if (!may_be_record(block, bytes)) return;
+    if (!db_may_be_record(block, bytes)) return;
     struct db_key key = db_key(0, record_key(block));
     for (const struct database *d = ks->db; d < ks->db + ks->databases; d++) {
         if (d->keys == 0 ||
             table_find(db__table(d, key.slot), key.hash, key.name, db__key_of, &pos) != block)
             continue;
-        if (!must_stay(&(struct visit){ks, lap}, block))
+        if (!must_stay(ks, lap, block))
             table_replace(db__table(d, key.slot), &pos, record_compact(block));
+        return;
+    }
+}
+
+void db_compact_record(struct keyspace *ks, const struct db_lap *lap, uint16_t slot, uint64_t hash,
+                       struct record *r)
+{
+    struct table_pos pos;
+    for (uint32_t db = 0; db < ks->databases; db++) {
+        if (ks->db[db].keys == 0 || !db_holds(ks, (uint8_t)db, slot, hash, r)) continue;
+        struct table *t = db__table(&ks->db[db], slot);
+        if (must_stay(ks, lap, r) || table_find(t, hash, record_key(r), db__key_of, &pos) != r)
+            return;
+        r = record_compact(r);
+        table_replace(t, &pos, r);
+        if (record_is_full(r)) (void)compact_some(r, &(struct value_cursor){.at = {0}});
         return;
     }
 }

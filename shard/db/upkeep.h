@@ -23,6 +23,12 @@ struct db_lap {
 bool db_compact_step(struct keyspace *ks, struct db_lap *lap);
 /* Moves a slab block if it is the record of a key. It may hold anything else, or nothing. */
 void db_compact_block(struct keyspace *ks, struct db_lap *lap, void *block, size_t bytes);
+/* Moves a record and the first few parts of its value, unless it is in use. `r` is read only if some database holds it. */
+void db_compact_record(struct keyspace *ks, const struct db_lap *lap, uint16_t slot, uint64_t hash,
+                       struct record *r);
+/* Returns false if a slab block cannot be a record. If it returns true, the head and the key can be read, but only the table can tell
+ * that it is one. */
+bool db_may_be_record(const void *block, size_t bytes);
 void db_lap_free(struct db_lap *lap);
 
 #endif

@@ -1,56 +1,72 @@
 /* Memory compaction. A cycle first picks the slab runs to empty. A sweep then moves the records
  * out of them, which frees each run at once; a record contains its key, so its table entry can
- * be found. Next, a lap over all keys moves blobs and the nodes of collections. Finally the free
- * pages go back to the kernel. The cycle runs on the shard's thread in short slices, and rests
- * between them to stay within its share of the time.
+ * be found. A scan reads the other runs for records whose values lie badly. Next, a lap over all
+ * keys moves tables and the nodes of large values. Finally the free pages go back to the kernel.
+ * The cycle runs on the shard's thread in short slices, and rests between them to stay within
+ * its share of the time.
  *
- * A cycle starts when too much of the node's resident memory is unused. Near maxmemory the
- * threshold is lower and the share is higher. If writes still outrun compaction, they pay for it
- * with longer slices.
+ * A cycle starts when too much of the node's resident memory is unused. At maxmemory the aim is
+ * to keep the process within 1.25 times that limit. If writes still outrun compaction, it gets
+ * longer slices and no rest.
  *
- * In a cache at its limit, cycles never end, and the lap is most of their cost. So while pages
- * have few holes, a cycle leaves the lap as soon as it finds little to move, and the next cycle goes
- * on from that place.
+ * In a cache at its limit, new holes never stop coming. So its cycles are thrifty: they leave
+ * well-filled size classes alone, and leave the lap as soon as it finds little to move. The next cycle
+ * goes on from that place, once the waste has grown again.
  *
  * Some waste is out of reach, such as that of search indexes. So after cycles that moved little,
  * the shard backs off exponentially until the waste grows. */
 #include "shard/exec/compaction.h"
 
+#include "shard/base/budget.h"
 #include "shard/base/compact.h"
 #include "shard/db/upkeep.h"
 #include "shard/exec/exec_priv.h"
+#include "shard/exec/neighbours.h"
 #include "shard/exec/shard.h"
 
 #define MS_NS UINT64_C(1000000)
-#define SLICE_NS 300000u
-#define STEPS_AT_ONCE 8u /* Steps between two readings of the clock. */
-#define LOOK_NS (20 * MS_NS)
+#define SLICE_NS 150000u
+#define HURRIED_SLICE_NS 300000u
+#define STEPS_AT_ONCE 4u /* Steps between two readings of the clock. */
+#define LOOK_NS (10 * MS_NS)
 /* When compaction is far behind, it interrupts the lap this often to plan again. */
 #define LAP_TURN_NS (5 * MS_NS)
 #define WAIT_MAX_MS 300000u
+#define CACHE_WAIT_MS 2000u
 #define PAID_NS_PER_BYTE 16u
 #define PAID_BYTES_MAX (UINT64_C(1) << 20)
-#define POOR_NS_PER_BYTE 8u /* A lap that takes longer to move a byte is mostly searching. */
-#define PROGRAM_BYTES (12u << 20)
+#define POOR_NS_PER_BYTE 4u /* A lap that takes longer to move a byte is mostly searching. */
+#define PROGRAM_BYTES (11u << 20)
 #define LITTLE_BYTES (128u << 10)
+#define STEP_BYTES (32u << 10)
+#define PROBES 8u /* Blocks of a run that tell whether it is worth scanning. */
+#define MOVES_AT_ONCE 8u
+/* Thresholds of waste_share(). */
+#define SHARE_TO_RELEASE 0.5
+#define SHARE_TO_START 0.65
+#define SHARE_TO_HURRY 0.75
+#define SHARE_TO_SPEND 0.85
 
 struct compaction_settings compaction_settings;
 
-enum phase { RESTS, PLANS, SWEEPS, MOVES, FINISHES, RELEASES };
+enum phase { RESTS, PLANS, SWEEPS, SCANS, MOVES, FINISHES, RELEASES };
 
 struct compaction {
     struct shard *shard;
     struct task task;
     struct timer timer;
     enum phase phase;
-    int64_t grown_bytes; /* db_grown_bytes() at the last slice. */
-    bool has_rested, may_leave_lap;
-    uint64_t lap_ns, lap_bytes; /* Time spent on the lap since the last sweep, and what it moved. */
-    uint64_t plan_ns;           /* Time spent on planning in this cycle. */
+    int64_t grown_bytes;  /* db_grown_bytes() at the last slice. */
+    uint64_t cycle_bytes; /* Moved in this cycle. */
+    bool has_rested;
+    bool is_cache;              /* The cycle began while the node was at its limit. */
+    uint64_t lap_ns, lap_bytes; /* Time spent on the lap since the last scan, and what it moved. */
+    uint64_t other_ns;          /* Time spent on the other phases of this cycle. */
     bool is_in_lap;             /* The last cycle left its lap unfinished. */
     struct db_lap lap;
+    struct buf found; /* Candidates from the run that the scan has just read. */
     uint64_t look_ns, wait_ms, wait_until_ns, owed_ns;
-    /* Bytes moved since the lap began, and the waste that remained after the last one. */
+    /* Bytes moved since the lap began, and the waste that remained after the last cycle. */
     uint64_t moved_bytes, waste_left;
     struct compaction_stats stats;
 };
@@ -62,19 +78,6 @@ const struct compaction_stats *compaction_stats(const struct shard *s)
 
 /* ---- Deciding how much time compaction gets */
 
-/* Returns the node's resident memory. The reading is cached and shared by all shards. */
-static struct resident resident_now(uint64_t now_ns)
-{
-    static _Atomic uint64_t read_ns, bytes, wasted;
-    if (read_ns + LOOK_NS / 2 <= now_ns) {
-        read_ns = now_ns;
-        struct resident r = mem_resident();
-        bytes = r.bytes;
-        wasted = r.wasted;
-    }
-    return (struct resident){bytes, wasted};
-}
-
 static uint32_t percent_between(double value, double low, double high)
 {
     const struct compaction_settings *c = &compaction_settings;
@@ -84,39 +87,56 @@ static uint32_t percent_between(double value, double low, double high)
                : c->cycle_min + (uint32_t)(part * (c->cycle_max - c->cycle_min));
 }
 
-/* True if writes have to pay for compaction. Each slice then grows with the bytes written since
- * the last one, and no rest follows it. */
-static bool is_far_behind(const struct shard *s, struct resident r)
+/* Returns the waste as a share of what a full node can afford: a quarter of maxmemory, less the
+ * program and the work budget, which queries overstep a little. It is 0 below the limit. */
+static double waste_share(const struct shard *s, struct resident r)
 {
     uint64_t max = s->shared->maxmemory;
-    return max > 0 && r.bytes > max + max / 16 && r.wasted > max / 16 && r.wasted > 4u << 20;
+    if (max == 0 || r.bytes <= max) return 0;
+    uint64_t taken = PROGRAM_BYTES + budget_limit((struct memory_use){.lasting = max}) / 4 * 5;
+    uint64_t least = max / 16 > 6u << 20 ? max / 16 : 6u << 20;
+    return (double)r.wasted / (double)(max / 4 > taken + least ? max / 4 - taken : least);
+}
+
+/* Returns the node's resident memory. The reading is cached and shared by all shards. */
+static struct resident resident_now(const struct shard *s)
+{
+    uint64_t now_ns = s->reactor.mono_ns;
+    static _Atomic uint64_t read_ns, bytes, wasted;
+    if (read_ns + LOOK_NS / 2 <= now_ns) {
+        read_ns = now_ns;
+        struct resident r = mem_resident();
+        bytes = r.bytes;
+        wasted = r.wasted;
+        if (waste_share(s, r) > SHARE_TO_RELEASE) mem_release_soon();
+    }
+    return (struct resident){bytes, wasted};
+}
+
+static bool is_full_cache(const struct shard *s, struct resident r)
+{
+    uint64_t max = s->shared->maxmemory;
+    return max != 0 && r.bytes > max && r.bytes - r.wasted > max - max / 8;
+}
+
+static bool is_far_behind(const struct shard *s, struct resident r)
+{
+    return waste_share(s, r) > SHARE_TO_HURRY;
 }
 
 /* Returns the percentage of time that compaction should get, or 0. */
 static uint32_t urgency(const struct shard *s, struct resident r)
 {
     const struct compaction_settings *c = &compaction_settings;
-    double max = (double)s->shared->maxmemory, wasted = (double)r.wasted;
+    double wasted = (double)r.wasted, share = waste_share(s, r);
     double waste_percent = 100 * wasted / ((double)r.bytes - wasted + 1);
     uint32_t percent = 0, near_limit = 0;
     if (!c->enabled) return 0;
-    if (r.wasted >= c->ignore_bytes && waste_percent >= c->threshold_lower)
+    /* A full cache has thresholds of its own. Fewer cycles that each find more cost it less. */
+    if (!is_full_cache(s, r) && r.wasted >= c->ignore_bytes && waste_percent >= c->threshold_lower)
         percent = percent_between(waste_percent, c->threshold_lower, c->threshold_upper);
-    if (max > 0 && (double)r.bytes > max && wasted > max / 33 && r.wasted > 1u << 20)
-        near_limit = percent_between(wasted / max, 0.03, 0.06);
+    if (share > SHARE_TO_START) near_limit = percent_between(share, 0, SHARE_TO_HURRY);
     return percent > near_limit ? percent : near_limit;
-}
-
-/* True if the node is at its limit, but little of the waste lies between blocks, where moving
- * them could help. The rest is free pages and the allocator's own memory. There must also be room
- * for the work budget and the program within 1.2 times maxmemory, which a small limit lacks. */
-static bool has_few_holes(const struct shard *s, struct resident r)
-{
-    struct mem_stats m;
-    uint64_t max = s->shared->maxmemory;
-    if (r.bytes <= max || r.bytes + max / 16 + PROGRAM_BYTES > max + max / 5) return false;
-    mem_stats_read(&m);
-    return m.active_bytes < m.allocated_bytes + max / 20;
 }
 
 /* True if a multi-shard transaction has locked the key. */
@@ -132,23 +152,91 @@ void compaction_poll(struct shard *s)
     uint64_t now_ns = s->reactor.mono_ns;
     if (now_ns < c->look_ns || c->phase != RESTS || !compaction_settings.enabled) return;
     c->look_ns = now_ns + LOOK_NS;
-    struct resident r = resident_now(now_ns);
+    struct resident r = resident_now(s);
     uint32_t percent = urgency(s, r);
     if (r.wasted < c->waste_left) c->waste_left = r.wasted;
-    bool has_grown = r.wasted > c->waste_left + c->waste_left / 8 + (1u << 20);
+    bool has_grown = r.wasted > c->waste_left + c->waste_left / 16 + (1u << 20);
     if (percent == 0 || (now_ns < c->wait_until_ns && !has_grown)) return;
-    if (is_far_behind(s, r)) mem_release_sooner();
     c->phase = PLANS;
     if (!c->is_in_lap) {
         c->lap = (struct db_lap){.is_held = is_locked, .ctx = s};
         c->moved_bytes = 0;
     }
-    c->is_in_lap = true;
-    c->may_leave_lap = has_few_holes(s, r);
-    c->owed_ns = c->plan_ns = 0;
-    c->has_rested = true;
+    c->is_in_lap = c->has_rested = true;
+    c->is_cache = is_full_cache(s, r);
+    c->owed_ns = c->other_ns = c->cycle_bytes = 0;
     stat_set(&c->stats.percent, percent);
     task_wake(&s->reactor.tasks, &c->task);
+}
+
+/* ---- Moving single keys */
+
+static void count_slice(struct compaction *c, struct moved before, uint64_t start_cpu_ns)
+{
+    uint64_t cpu_ns = clock_thread_cpu_ns() - start_cpu_ns;
+    stat_bump(&c->stats.hits, mem_moved.blocks - before.blocks);
+    stat_bump(&c->stats.misses, mem_moved.left_alone - before.left_alone);
+    stat_bump(&c->stats.spent_ns, cpu_ns);
+    if (cpu_ns > c->stats.slice_ns_max) stat_set(&c->stats.slice_ns_max, cpu_ns);
+}
+
+static void move_keys(struct shard *s, const struct candidate *keys, size_t count)
+{
+    const struct db_lap rules = {.is_held = is_locked, .ctx = s};
+    for (const struct candidate *k = keys; k < keys + count; k++)
+        db_prefetch_bucket(s->ks, &(struct db_key){.hash = k->hash, .slot = k->slot, .db = k->db});
+    for (const struct candidate *k = keys; k < keys + count; k++)
+        db_compact_record(s->ks, &rules, k->slot, k->hash, k->record);
+}
+
+void compaction_move(struct shard *s, const struct candidate *keys, uint32_t count)
+{
+    struct moved before = mem_moved;
+    uint64_t start_cpu_ns = clock_thread_cpu_ns();
+    move_keys(s, keys, count);
+    count_slice(s->compaction, before, start_cpu_ns);
+}
+
+/* ---- Scanning the records in the order of memory, which is several times as fast as a lap */
+
+/* Returns the block if it looks like a record whose value lies elsewhere, or NULL. */
+static struct record *record_with_parts(struct slab_run run, size_t index)
+{
+    struct record *r = (struct record *)(void *)(run.first + index * run.bytes);
+    return (r->flags & RECORD_OUT) && db_may_be_record(r, run.bytes) && !record_is_cold(r) ? r
+                                                                                           : NULL;
+}
+
+static void scan_run(struct compaction *c, struct slab_run run)
+{
+    bool has_any = false;
+    for (uint32_t i = 0; i < PROBES && run.count > 0 && !has_any; i++)
+        has_any = record_with_parts(run, i * run.count / PROBES) != NULL;
+    for (uint32_t i = 0; has_any && i < run.count; i++) {
+        struct record *r = record_with_parts(run, i);
+        if (r == NULL ||
+            (!record_is_full(r) && !slab_may_move(record_out(r)->ptr, record_out(r)->cap)))
+            continue;
+        struct db_key key = db_key(0, record_key(r));
+        struct candidate found = {.record = r, .hash = key.hash, .slot = key.slot};
+        buf_add(&c->found, &found, sizeof found);
+    }
+}
+
+/* Reads one run, or moves a few of the keys found there. Returns false at the end. */
+static bool scan_step(struct compaction *c)
+{
+    struct slab_run run;
+    if (c->found.len == 0) {
+        if (!slab_next_run(&run)) return false;
+        scan_run(c, run);
+        return true;
+    }
+    size_t count = c->found.len / sizeof(struct candidate);
+    size_t left = count > MOVES_AT_ONCE ? count - MOVES_AT_ONCE : 0;
+    move_keys(c->shard, (struct candidate *)(void *)c->found.data + left, count - left);
+    c->found.len = left * sizeof(struct candidate);
+    return true;
 }
 
 /* ---- Running a compaction cycle */
@@ -161,14 +249,18 @@ static void move_block(void *compaction, void *block, size_t bytes)
 
 static void end_cycle(struct compaction *c)
 {
-    bool was_useful =
-        c->is_in_lap || c->moved_bytes >= LITTLE_BYTES || compaction_settings.ignore_bytes == 1;
-    c->wait_ms = was_useful ? 0 : c->wait_ms == 0 ? 100 : 2 * c->wait_ms;
+    bool was_useful = c->moved_bytes >= LITTLE_BYTES || compaction_settings.ignore_bytes == 1;
+    c->wait_ms = was_useful || c->is_in_lap ? 0 : c->wait_ms == 0 ? 100 : 2 * c->wait_ms;
+    if (c->is_cache && c->wait_ms < CACHE_WAIT_MS) c->wait_ms = CACHE_WAIT_MS;
     if (c->wait_ms > WAIT_MAX_MS) c->wait_ms = WAIT_MAX_MS;
     c->wait_until_ns = c->shard->reactor.mono_ns + c->wait_ms * MS_NS;
     c->look_ns = c->shard->reactor.mono_ns + LOOK_NS;
     c->waste_left = mem_resident().wasted;
+    /* A shard that is far behind rests only if the cycle did not help. */
+    double share = waste_share(c->shard, resident_now(c->shard));
+    if (share > SHARE_TO_HURRY && c->cycle_bytes >= LITTLE_BYTES) c->wait_until_ns = 0;
     c->phase = RESTS;
+    buf_free(&c->found);
     stat_bump(&c->stats.cycles, 1);
     stat_set(&c->stats.percent, 0);
 }
@@ -180,7 +272,10 @@ static void step(struct compaction *c)
         if (!slab_plan_step()) c->phase = SWEEPS;
         break;
     case SWEEPS:
-        if (!slab_sweep_step(move_block, c)) c->phase = MOVES;
+        if (!slab_sweep_step(move_block, c)) c->phase = SCANS;
+        break;
+    case SCANS:
+        if (!c->is_cache || !scan_step(c)) c->phase = MOVES;
         c->lap_ns = c->lap_bytes = 0;
         break;
     case MOVES:
@@ -200,12 +295,13 @@ static void step(struct compaction *c)
     }
 }
 
-/* The lap gets at least as much time as the plan took, so that it ends on a large shard too. */
+/* In a cache the lap gets at least an eighth of the time that the other phases took, so that it
+ * ends on a large shard too. */
 static void note_lap_step(struct compaction *c, uint64_t ns, uint64_t bytes)
 {
     c->lap_ns += ns;
     c->lap_bytes += bytes;
-    if (c->phase == MOVES && c->may_leave_lap && c->lap_ns > SLICE_NS + c->plan_ns &&
+    if (c->phase == MOVES && c->is_cache && c->lap_ns > SLICE_NS + c->other_ns / 8 &&
         c->lap_ns > c->lap_bytes * POOR_NS_PER_BYTE)
         c->phase = FINISHES;
 }
@@ -216,23 +312,33 @@ static uint64_t run_slice(struct compaction *c, uint64_t slice_ns)
     const struct clock *clock = c->shard->reactor.clock;
     struct slab *slab = slab_use(c->shard->slab);
     struct moved before = mem_moved;
-    uint64_t start_ns = clock_mono_ns(clock), spent_ns = 0;
+    uint64_t start_cpu_ns = clock_thread_cpu_ns(), start_ns = clock_mono_ns(clock), spent_ns = 0;
     while (c->phase != RESTS && spent_ns < slice_ns) {
         uint64_t bytes = mem_moved.bytes, before_ns = spent_ns;
         enum phase phase = c->phase;
-        for (uint32_t i = c->phase == MOVES ? STEPS_AT_ONCE : 1;
-             i > 0 && mem_moved.bytes - bytes < LITTLE_BYTES; i--)
+        for (uint32_t i = phase == MOVES ? STEPS_AT_ONCE : 1;
+             i > 0 && c->phase == phase && mem_moved.bytes - bytes < STEP_BYTES; i--)
             step(c);
         c->moved_bytes += mem_moved.bytes - bytes;
+        c->cycle_bytes += mem_moved.bytes - bytes;
         spent_ns = clock_mono_ns(clock) - start_ns;
-        if (phase == PLANS) c->plan_ns += spent_ns - before_ns;
+        if (phase != MOVES) c->other_ns += spent_ns - before_ns;
         if (phase == MOVES) note_lap_step(c, spent_ns - before_ns, mem_moved.bytes - bytes);
     }
     (void)slab_use(slab);
-    stat_bump(&c->stats.hits, mem_moved.blocks - before.blocks);
-    stat_bump(&c->stats.misses, mem_moved.left_alone - before.left_alone);
-    stat_bump(&c->stats.spent_us, spent_ns / 1000);
+    count_slice(c, before, start_cpu_ns);
     return spent_ns;
+}
+
+/* As a last resort, when holes alone are about to take the process beyond 1.25 times maxmemory,
+ * writes pay for compaction: a slice then grows with the bytes written since the last one. */
+static uint64_t paid_ns(const struct compaction *c, struct resident r)
+{
+    uint64_t max = c->shard->shared->maxmemory;
+    uint64_t written = (uint64_t)(db_grown_bytes(c->shard->ks) - c->grown_bytes);
+    if (c->has_rested || r.wasted + PROGRAM_BYTES < max / 5 || waste_share(c->shard, r) < 1)
+        return 0;
+    return (written < PAID_BYTES_MAX ? written : PAID_BYTES_MAX) * PAID_NS_PER_BYTE;
 }
 
 /* The compaction task. The rest after a slice is capped, so a thread that was preempted during
@@ -242,17 +348,17 @@ static bool run(struct task *t, uint32_t budget_us)
     struct compaction *c = container_of(t, struct compaction, task);
     struct shard *s = c->shard;
     (void)budget_us;
-    struct resident r = resident_now(s->reactor.mono_ns);
-    uint64_t written = (uint64_t)(db_grown_bytes(s->ks) - c->grown_bytes);
-    bool writes_pay = is_far_behind(s, r) && written > 0 && written < INT64_MAX;
-    uint64_t paid_ns = !writes_pay || c->has_rested ? 0
-                       : written < PAID_BYTES_MAX   ? written * PAID_NS_PER_BYTE
-                                                    : PAID_BYTES_MAX * PAID_NS_PER_BYTE;
-    uint64_t spent_ns = run_slice(c, SLICE_NS + paid_ns);
+    struct resident r = resident_now(s);
+    bool hurries = is_far_behind(s, r) && db_grown_bytes(s->ks) > c->grown_bytes;
+    if (c->phase == PLANS) mem_begin_moves(c->is_cache && waste_share(s, r) < SHARE_TO_SPEND);
+    uint64_t spent_ns = run_slice(c, hurries ? HURRIED_SLICE_NS + paid_ns(c, r) : SLICE_NS);
     c->grown_bytes = db_grown_bytes(s->ks);
     c->has_rested = false;
-    if (c->phase == MOVES && c->lap_ns > LAP_TURN_NS && is_far_behind(s, r)) c->phase = PLANS;
-    if (c->phase == RESTS || writes_pay) return c->phase != RESTS;
+    if (c->phase == MOVES && c->lap_ns > LAP_TURN_NS + c->other_ns && hurries) {
+        c->phase = PLANS;
+        c->other_ns = 0;
+    }
+    if (c->phase == RESTS || hurries) return c->phase != RESTS;
     uint32_t percent = urgency(s, r);
     if (percent > c->stats.percent) stat_set(&c->stats.percent, percent);
     c->owed_ns += (spent_ns < 2 * SLICE_NS ? spent_ns : 2 * SLICE_NS) * (100 - c->stats.percent) /
@@ -276,6 +382,7 @@ void shard__compaction_init(struct shard *s)
     *s->compaction = (struct compaction){.shard = s,
                                          .task = {.run = run, .name = "compaction"},
                                          .timer.fire = on_rested,
+                                         .found.tag = MEM_EXEC,
                                          .look_ns = UINT64_MAX};
 }
 
@@ -288,5 +395,6 @@ void shard__compaction_fini(struct shard *s)
 {
     timer_cancel(s->reactor.timers, &s->compaction->timer);
     db_lap_free(&s->compaction->lap);
+    buf_free(&s->compaction->found);
     mem_free(MEM_EXEC, s->compaction, sizeof *s->compaction);
 }

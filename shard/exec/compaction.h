@@ -6,6 +6,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+struct candidate;
 struct shard;
 
 /* The settings activedefrag and active-defrag-*. They change only while the workers are paused. */
@@ -18,12 +19,15 @@ extern struct compaction_settings {
 struct compaction_stats { /* Any thread may read these with stat_get(). */
     /* Share of the thread's time that the current cycle may use; 0 if none runs. */
     uint64_t percent;
-    uint64_t hits, misses, cycles, spent_us;
+    uint64_t hits, misses, cycles;
+    uint64_t spent_ns, slice_ns_max; /* CPU time */
 };
 const struct compaction_stats *compaction_stats(const struct shard *s);
 
 /* Starts a cycle if one is due. The thread that holds the shard calls it once a second, and in
  * every loop iteration if maxmemory is set. */
 void compaction_poll(struct shard *s);
+/* Moves some keys off sparse pages, outside of any cycle. Those that have gone are skipped. */
+void compaction_move(struct shard *s, const struct candidate *keys, uint32_t count);
 
 #endif

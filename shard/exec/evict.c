@@ -12,6 +12,9 @@
  * pooled key may since have been used, moved or deleted, so it is checked again before it is
  * evicted.
  *
+ * The keys that lie beside a victim in memory go next, if they are about as useless
+ * (neighbours.c). So eviction frees whole pages and leaves little to compact.
+ *
  * Which shard. Each shard publishes its level: how useless the keys are that it would evict. A
  * shard whose level is clearly below another's spares its own keys and wakes that shard, so the
  * node's least useful keys go first. A sparing shard pays for its own writes only if the node
@@ -35,6 +38,7 @@
 #include "shard/exec/compaction.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
+#include "shard/exec/neighbours.h"
 #include "shard/exec/shard.h"
 #include "shard/types/cold.h"
 
@@ -45,6 +49,7 @@
 #define PAY_NS_MAX 10000000u
 /* Give up for now after this many failed samplings, when keys are locked or hard to find. */
 #define TRIES_MAX 8u
+#define LEADER_SAMPLINGS 4u
 
 #define LEVEL_FRESH_NS (100 * UINT64_C(1000000))
 #define LEVEL_SAMPLES 24u
@@ -56,15 +61,6 @@
 #define RESTING_SHARD_BYTES_MAX (256u << 10)
 /* Most keys sampled to find those of a workspace that is spread over all slots. */
 #define SCOPE_SAMPLES_MAX 2048u
-
-struct candidate {
-    /* The record may have been freed since it was sampled; check with db_holds(). */
-    struct record *record;
-    uint64_t hash;
-    uint64_t disuse; /* The key's score when it was sampled. Higher means less useful. */
-    uint16_t slot;
-    uint8_t db;
-};
 
 struct evict {
     struct shard *owner;
@@ -89,6 +85,7 @@ struct evict {
     struct scope overdrawn;
     shard_overdrawn *is_overdrawn;
     struct task task;
+    struct neighbours neighbours;
     uint32_t pooled;
     struct candidate pool[POOL_MAX]; /* Sorted with the least useful key last. */
 };
@@ -276,23 +273,66 @@ static uint8_t draw_database(struct shard *s)
     return (uint8_t)db;
 }
 
+/* True if a key that was noted earlier is still there, and has not become more useful. */
+static bool is_still_victim(const struct shard *s, const struct candidate *c, int64_t now_ms)
+{
+    const struct record *r = c->record;
+    if (!db_holds(s->ks, c->db, c->slot, c->hash, r)) return false;
+    /* Another key may have reused the address of the noted one. */
+    if (is_kept(s, c->db, r) || (policy_of(s)->expiring && !(r->flags & RECORD_EXPIRES)))
+        return false;
+    return policy_of(s)->order == EVICT_RANDOM || disuse_of(s, r, now_ms) >= c->disuse;
+}
+
+struct likeness {
+    const struct shard *s;
+    int64_t now_ms;
+    uint64_t least_disuse;
+};
+
+static bool is_alike(void *ctx, const struct record *r, uint64_t *disuse_out)
+{
+    const struct likeness *l = ctx;
+    if (policy_of(l->s)->expiring && !(r->flags & RECORD_EXPIRES)) return false;
+    *disuse_out = disuse_of(l->s, r, l->now_ms);
+    return *disuse_out >= l->least_disuse;
+}
+
+/* A neighbour may be a sixteenth younger than the victim, or expire a sixty-fourth later. */
+static void note_neighbours(struct shard *s, const struct candidate *victim, int64_t now_ms)
+{
+    struct likeness l = {s, now_ms, victim->disuse};
+    if (policy_of(s)->order == EVICT_RANDOM) {
+        l.least_disuse = 0;
+    } else if (policy_of(s)->order == EVICT_SOONEST) {
+        int64_t ttl_ms = record_expire_ms(victim->record) - now_ms;
+        l.least_disuse -= ttl_ms > 0 ? (uint64_t)ttl_ms / 64 : 0;
+    } else if (db_stamps.mode != DB_STAMP_LFU) {
+        l.least_disuse -= victim->disuse / 16;
+    }
+    neighbours_gather(&s->evict->neighbours, victim, is_alike, &l);
+}
+
 /* Picks the next key to evict. Returns false if this sample found none. */
 static bool choose(struct shard *s, int64_t now_ms, struct candidate *out)
 {
     const struct evict_policy *policy = policy_of(s);
     struct evict *e = s->evict;
+    while (neighbours_next(&e->neighbours, s, out))
+        if (is_still_victim(s, out, now_ms)) return true;
     struct draw d = {.s = s, .now_ms = now_ms, .db = draw_database(s)};
+    bool gathers = neighbours_are_due(&e->neighbours, evictable(s->ks, d.db, policy->expiring));
     if (policy->order == EVICT_RANDOM) e->pooled = 0;
-    db_sample(s->ks, d.db, policy->expiring, policy->order == EVICT_RANDOM ? 1 : policy->samples,
-              &s->rng, offer, &d);
+    /* A victim that many keys will follow is chosen with more care. */
+    for (uint32_t i = gathers && policy->order != EVICT_RANDOM ? LEADER_SAMPLINGS : 1; i > 0; i--)
+        db_sample(s->ks, d.db, policy->expiring,
+                  policy->order == EVICT_RANDOM ? 1 : policy->samples, &s->rng, offer, &d);
     while (e->pooled > 0) {
         *out = e->pool[--e->pooled];
-        const struct record *r = out->record;
-        if (!db_holds(s->ks, out->db, out->slot, out->hash, r)) continue;
-        /* Another key has reused the address of the sampled one. */
-        if (is_kept(s, out->db, r)) continue;
-        if (policy->expiring && !(r->flags & RECORD_EXPIRES)) continue;
-        if (policy->order == EVICT_RANDOM || disuse_of(s, r, now_ms) >= out->disuse) return true;
+        if (!is_still_victim(s, out, now_ms)) continue;
+        out->disuse = disuse_of(s, out->record, now_ms);
+        if (gathers) note_neighbours(s, out, now_ms);
+        return true;
     }
     return false;
 }
@@ -651,5 +691,6 @@ void shard__evict_start(struct shard *s)
 void shard__evict_fini(struct shard *s)
 {
     atomic_store_explicit(&s->shared->shards[s->index], NULL, memory_order_relaxed);
+    neighbours_free(&s->evict->neighbours);
     mem_free(MEM_EXEC, s->evict, sizeof *s->evict);
 }

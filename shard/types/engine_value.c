@@ -202,7 +202,17 @@ static bool full_check(const void *full)
     return v->type->check(v);
 }
 
+/* A value with an activity is known by its address, so it waits for the next lap. */
+static bool full_compact(void **full, uint64_t at[static 2])
+{
+    struct engine_value *v = *full;
+    bool more = v->type->compact != NULL && v->activity == NULL && v->type->compact(&v, at);
+    *full = v;
+    return more;
+}
+
 const struct full_ops engine_full_ops = {
+    .compact = full_compact,
     .len = full_len,
     .bytes = full_bytes,
     .cost = full_cost,

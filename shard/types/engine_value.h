@@ -76,6 +76,9 @@ struct engine_type {
     /* Optional: a slice of upkeep that changes no content and allocates MEM_ENGINE only. Scheduled by each commit of the
      * key. True: call again. */
     bool (*work)(struct engine_value *v, uint32_t budget_us);
+    /* Optional: moves a few of its blocks (shard/base/compact.h), and perhaps the value itself. `at` is zero at first, and must
+     * stay valid whatever changes between two calls. The value is not frozen. True: call again. */
+    bool (*compact)(struct engine_value **v, uint64_t at[static 2]);
     /* Optional: the value is being committed under this key, by any command or by replay. It is not logged yet. */
     void (*committed)(struct engine_value *v, const struct exec *x, const struct db_key *key);
 

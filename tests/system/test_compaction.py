@@ -1,13 +1,9 @@
 """Memory comes back after deletes, and a cache keeps near its limit whatever sizes its values have.
 
-MOON_DRIFT_SECONDS sets the length of the drifting cache: 3600 is the hour that the limit is stated for."""
-import os
-import random
-import time
-
+tests/bench/drift.py runs the drifting cache for an hour, and judges its peaks and its cost."""
 import pytest
 
-from moonlib.resp import encode
+from moonlib.drift import DriftingCache
 from moonlib.server import start_moon
 from moonlib.setups import FULL
 from moonlib.together import until
@@ -23,6 +19,11 @@ KINDS = {
     "sorted sets": ("'ZADD', key, i % 7, i .. text", "'ZREM', key, i .. text", 10000, 200),
     "lists": ("'RPUSH', key, text, text, text, text, text", "'DEL', key", 1, 1700),
     "streams": ("'XADD', key, '*', 'f', text", "'DEL', key", 1, 1500),
+    "documents": ("'JSON.SET', key, '$', '[\"' .. text .. '\"]'", "'DEL', key", 1, 700),
+    "large documents": ("'JSON.MERGE', key, '$', '{\"f' .. i .. '\":[\"' .. text .. '\"]}'", "'JSON.DEL', key, '$.f' .. i", 1000, 1500),
+    "arrays": ("'ARSET', key, i, text", "'ARDEL', key, i", 10000, 300),
+    "series": ("'TS.ADD', key, 1, 1, 'LABELS', 'a', 'b'", "'DEL', key", 1, 1500),
+    "filters": ("'BF.RESERVE', key, 0.01, 1000", "'DEL', key", 1, 1500),
 }
 
 
@@ -34,7 +35,7 @@ def measures_pages(client):
     return b"mem_allocator:jemalloc" in client.call("INFO", "memory")
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", [pytest.param(kind, marks=pytest.mark.full) if kind in ("documents", "filters") else kind for kind in KINDS])
 def test_memory_comes_back_and_nothing_changes(kind):
     add, remove, each, size = KINDS[kind]
     count = 24_000_000 // (size * (5 if kind == "lists" else 1))
@@ -48,8 +49,13 @@ def test_memory_comes_back_and_nothing_changes(kind):
         if measures_pages(c):
             until(lambda: figure(c, "resident_fragmentation") < 7 << 20, pause=0.05)
         assert c.call("DEBUG", "DIGEST") == digest
+        if kind == "series":
+            assert len(c.call("TS.MGET", "FILTER", "a=b")) == count // 5
         c.call("EVAL", loop.replace("%s", f"if i % 5 == 0 then assert(redis.call({remove}) == 1) end"), 0)
-        assert c.call("DBSIZE") == 0
+        if kind == "large documents":
+            assert {c.call("JSON.GET", key) for key in c.call("KEYS", "*")} <= {b"{}"}
+        else:
+            assert c.call("DBSIZE") == 0
 
 
 def test_small_hashes_with_field_times_are_packed():
@@ -64,30 +70,36 @@ def test_small_hashes_with_field_times_are_packed():
         assert c.call("HGETALL", "session:1") == [b"user", b"1", b"cart", b"abcdefgh", b"7", b"0123456789abcdef"]
 
 
-def test_a_cache_whose_sizes_drift_keeps_near_its_limit():
-    limit, seconds = 128 << 20, float(os.environ.get("MOON_DRIFT_SECONDS", "60" if FULL else "4"))
-    draw, most, turn = random.Random(1), 0, 0
-    careless = [("FT.AGGREGATE", "i", "*", "LOAD", 1, "@tags", *"APPLY split(@tags) AS a APPLY @a AS b APPLY @a AS c GROUPBY 3 @a @b @c".split()),
-                ("GRAPH.RO_QUERY", "g", "MATCH (a), (b), (c) RETURN a, b, c"), ("FT.SEARCH", "i", "@tags:{7}")]
-    with start_moon(shards=2, args=["--maxmemory", limit, "--maxmemory-policy", "volatile-lru"]) as node, node.client() as c:
+@pytest.mark.parametrize("documents", [False, pytest.param(True, marks=pytest.mark.full)])
+def test_a_cache_whose_sizes_drift_keeps_near_its_limit(documents):
+    limit = (256 if FULL else 128) << 20
+    with start_moon(shards=2, args=DriftingCache.settings(limit)) as node, node.client() as c:
         if not measures_pages(c):
             pytest.skip("a sanitizer has its own allocator")
-        c.call("FT.CREATE", "i", "PREFIX", 1, "doc:", "SCHEMA", "tags", "TAG")
-        c.call("HSET", "doc:1", "tags", ",".join(map(str, range(200))))
-        c.call("GRAPH.QUERY", "g", "UNWIND range(1, 1000) AS i CREATE (:N {i: i})")
-        end = time.monotonic() + seconds
-        while time.monotonic() < end or figure(c, "evicted_keys") == 0:
-            if turn % 100 == 0:
-                usual = draw.choice([60, 200, 450, 900, 1500, 3000, 6000])
-            size, start = int(usual * draw.uniform(0.8, 1.2)), turn * 10000
-            count, tail = min(5000, 1_000_000 // size), encode(["x" * size, "EX", 9999])[4:]
-            c.send(b"".join(b"*5\r\n$3\r\nSET\r\n$12\r\nk%011d\r\n%s" % (start + i, tail) for i in range(count)))
-            assert c.read_bytes(5 * count) == b"+OK\r\n" * count
-            old = [f"k{draw.randrange(turn + 1) * 10000 + i:011}" for i in range(200)]
-            c.pipeline([("DEL", *old[:50]), ("TOUCH", *old[50:])])
-            if turn % 40 == 39:
-                c.call_raw(*draw.choice(careless))
-            most = max(most, figure(c, "used_memory_rss"))
-            turn += 1
-        print(f"{turn} turns, at most {most / limit:.3f} of maxmemory, {figure(c, 'active_defrag_cpu_milliseconds')} ms of compaction")
-        assert most < 1.25 * limit
+        cache = DriftingCache(node, c, limit, documents)
+        for _ in range(1200 if FULL else 180):
+            cache.turn()
+            assert figure(c, "used_memory_rss") < 1.25 * limit
+        assert figure(c, "evicted_keys") > 0
+        assert cache.evicted_for_reads == 0
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu", "volatile-ttl", "allkeys-random"])
+def test_eviction_frees_whole_pages_and_spares_the_useful_keys_in_them(policy):
+    """Every twentieth key is useful, so it lies among keys that go."""
+    with start_moon(args=[*DEBUG, "--maxmemory-policy", policy, "--lfu-log-factor", 0, "--lfu-decay-time", 0]) as node, node.client() as c:
+        def restore(i):
+            use = {"allkeys-lru": ("IDLETIME", 1000 if i % 20 else 0), "allkeys-lfu": ("FREQ", 1 if i % 20 else 99)}.get(policy, ())
+            return "RESTORE", i, 10**6 if i % 20 else 10**8, dump, *use
+        c.call("SET", "model", "x" * 200)
+        dump = c.call("DUMP", "model")
+        c.pipeline([restore(i) for i in range(40000)])
+        used = figure(c, "used_memory")
+        c.call("CONFIG", "SET", "maxmemory", used - (4 << 20))
+        until(lambda: figure(c, "used_memory") < used - (3 << 20))
+        left = {int(key) for key in c.call("KEYS", "[0-9]*")}
+        if policy != "allkeys-random":
+            assert left >= set(range(0, 40000, 20))
+        if measures_pages(c):
+            gone = set(range(40000)) - left
+            assert sum(i + 1 in gone for i in gone) > 0.85 * len(gone)
