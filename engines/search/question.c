@@ -1,5 +1,6 @@
 #include "engines/search/question.h"
 
+#include "engines/search/index/stand_ins.h"
 #include "engines/search/query/plan.h"
 
 void question_write(struct buf *out, enum question kind, uint8_t db, const struct bytes *argv,
@@ -43,7 +44,7 @@ struct bytes *copy_args(const struct bytes *argv, uint32_t argc, struct arena *a
 bool wait_for_index(struct engine_state *e, struct index *ix, const struct engine_answer *a,
                     struct build_wait *w, uint64_t until, struct buf *why)
 {
-    if (search_build(e, ix, until)) return true;
+    if (search_build(e, ix, until) && stand_ins_expire(ix, until)) return true;
     if (w->begin_ns == 0) w->begin_ns = slice_until(0);
     if (a->cancelled)
         buf_addf(why, ERR_CANCELLED);

@@ -1,6 +1,7 @@
 /* engines/search/search.c: the engine: what the shard tells of its keys goes into the indexes that cover them. */
 #include "engines/search/search.h"
 #include "engines/engines.h"
+#include "engines/search/index/stand_ins.h"
 #include "engines/search/records.h"
 
 #include "engines/search/index/past.h"
@@ -70,7 +71,8 @@ static void save(struct engine_state *e, const struct db_key *key, const struct 
         struct index *ix = c->index;
         if (docs_find(&ix->docs, key) == NULL) continue;
         if (s == NULL) s = begin_saved(e, key);
-        values_read(&e->was, ix->def, r);
+        values_read(&e->was, ix->def,
+                    likely(ix->stand_ins == NULL) ? r : stand_ins_choose(ix, key, r));
         save_values(s, &e->was, ix->def->fields_count);
     }
 }
@@ -129,15 +131,21 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         }
         if (covered) values_read(&e->now, ix->def, c->record);
         ix->loads = c->now_ms == 0;
+        if (unlikely(ix->stand_ins != NULL)) stand_ins_forget(ix, c->key);
         index_change(ix, c->key, had ? &e->was : NULL, covered ? &e->now : NULL,
                      covered ? record_expire_ms(c->record) : -1);
+        if (covered && unlikely(c->record->flags & RECORD_TIMED))
+            stand_ins_watch(ix, c->key, c->record);
         ix->changes++;
         count_docs(e, ix);
         search_give_work(e, ix);
         changed = true;
     }
+    if (!changed) return;
+    e->changed_docs += e->changed_docs == 0 || e->changed_key != c->key->hash;
+    e->changed_key = c->key->hash;
     /* It may be changed again while it is open. */
-    if (changed && is_document(c->record)) save(e, c->key, c->record);
+    if (is_document(c->record)) save(e, c->key, c->record);
 }
 
 uint64_t search_index_version(struct shard *s, uint8_t db, struct bytes name)
@@ -152,7 +160,15 @@ bool search_covers(struct shard *s, const struct db_key *key)
     return needs_value(engine_state_of(&(struct exec){.shard = s}, &search_engine), key);
 }
 
-static const struct index *index_asked(struct shard *s, const struct request *rq)
+uint64_t search_take_changed(struct shard *s)
+{
+    struct engine_state *e = engine_state_on(s, &search_engine);
+    uint64_t count = e != NULL ? e->changed_docs : 0;
+    if (count > 0) e->changed_docs = 0;
+    return count;
+}
+
+static struct index *index_asked(struct shard *s, const struct request *rq)
 {
     return catalog_look(engine_state_on(s, &search_engine), rq->key.db,
                         rq->argv[rq->spec->run_conn == search__run_cursor ? 2 : 1]);
@@ -178,6 +194,21 @@ bool search_is_building(struct shard *s, const struct request *rq)
     const struct index *ix = index_asked(s, rq);
     cmd_run_conn *run = rq->spec->run_conn;
     return ix != NULL && ix->scans && run != search__run_info && run != search__run_explain;
+}
+
+void search_show_uncommitted(struct shard *s, const struct request *rq, const struct db_key *key,
+                             const struct record *r)
+{
+    struct index *ix = index_asked(s, rq);
+    (void)search_build(ix->engine, ix, UINT64_MAX);
+    (void)stand_ins_expire(ix, UINT64_MAX);
+    stand_ins_show(ix, key, r);
+}
+
+void search_withdraw_uncommitted(struct shard *s, const struct request *rq)
+{
+    struct index *ix = index_asked(s, rq);
+    if (ix != NULL) stand_ins_withdraw(ix);
 }
 
 void search_entered(struct engine_state *e, struct index *ix, bool scans)
@@ -232,6 +263,7 @@ static void index_scanned(void *ctx, struct record *r)
     values_read(&s->e->now, def, r);
     s->ix->loads = true;
     index_change(s->ix, &key, NULL, &s->e->now, record_expire_ms(r));
+    if (unlikely(r->flags & RECORD_TIMED)) stand_ins_watch(s->ix, &key, r);
 }
 
 static bool is_missing(const struct index *ix, const struct record *r)

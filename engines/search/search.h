@@ -59,6 +59,8 @@ struct engine_state {
     struct saved saved[SAVED_KEYS];
     uint32_t next_saved;
     struct values was, now;
+    /* For search_take_changed(): how many documents have changed, and the hash of the last key. */
+    uint64_t changed_docs, changed_key;
     uint64_t index_bytes;                      /* the sum of counted_bytes */
     uint64_t bytes, indexes_count, docs_count; /* for INFO: other threads read them */
 };

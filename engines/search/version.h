@@ -5,6 +5,7 @@
 #include "shard/base/bytes.h"
 
 struct db_key;
+struct record;
 struct request;
 struct shard;
 /* Differs after each change of the index's documents on that shard, and after each change of any definition. */
@@ -12,11 +13,20 @@ uint64_t search_index_version(struct shard *s, uint8_t db, struct bytes name);
 /* Has the key a prefix of any index? */
 bool search_covers(struct shard *s, const struct db_key *key);
 
-/* These three take a request of the FT.* family that asks all shards. */
+/* Returns how many documents have changed on the shard since the last call. One that changed
+ * several times in a row counts once. */
+uint64_t search_take_changed(struct shard *s);
+
+/* The following functions take a request of the FT.* family that asks all shards. */
 /* True if the key has a prefix of the request's index. */
 bool search_reads_key(struct shard *s, const struct request *rq, struct bytes key);
 bool search_follows_graphs(const struct request *rq);
 /* True if the request matches documents, and its index has not yet read this shard's keys. */
 bool search_is_building(struct shard *s, const struct request *rq);
+/* Makes the request's index show `r` for a key that it reads, or nothing if r is NULL. The caller
+ * holds the shard, and keeps both arguments, until it has withdrawn them. */
+void search_show_uncommitted(struct shard *s, const struct request *rq, const struct db_key *key,
+                             const struct record *r);
+void search_withdraw_uncommitted(struct shard *s, const struct request *rq);
 
 #endif

@@ -64,6 +64,14 @@ void draft_watch(struct draft *d, const struct predicate *p);
 void draft_list_keys(const struct draft *d, const struct request *rq, struct bytes committed,
                      struct reply *reply);
 
+/* True if the search reads a key that the draft has written. Only `own` is held. */
+bool draft_changes_search(const struct draft *d, struct shard *own, const struct request *rq);
+/* Between these two calls, the search's index shows the draft's versions of its documents. All
+ * shards are held. The first returns false after replying an error; the second must still follow. */
+MUST_CHECK bool draft_show_documents(struct draft *d, const struct request *rq,
+                                     struct reply *reply);
+void draft_withdraw_documents(const struct draft *d, const struct request *rq);
+
 /* Visits the slots of its keys until `each` says false, and returns that. No shard is held. */
 bool draft_each_slot(const struct draft *d, bool (*each)(void *ctx, uint16_t slot), void *ctx);
 /* What the commit would add. A partial copy counts whole, so the bytes may be some too many. */

@@ -99,6 +99,8 @@ MUST_CHECK bool draft__apply(struct shard *s, const struct saved_args *effect);
 
 /* ---- sandbox.c */
 void sandbox__free(struct sandbox *b);
+/* Turns the partial copy of a written key into a whole one. False: the error was replied. */
+bool sandbox__copy_whole(struct draft *d, struct txn_key *k, struct reply *reply);
 /* Does the queue, as the transaction leaves it, take this message and its others? False: the error was replied. */
 bool sandbox__may_push(struct draft *d, const struct saved_args *push, struct reply *reply);
 

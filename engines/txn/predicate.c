@@ -1,5 +1,6 @@
 /* Reads that name no keys. Each is watched on every shard, coarsely: a search by the version of its index, a listing by the
  * keys that come and go, anything else by all writes to the database. */
+#include "engines/search/index/document.h"
 #include "engines/search/version.h"
 #include "engines/txn/draft_priv.h"
 #include "shard/base/glob.h"
@@ -215,4 +216,49 @@ void draft_list_keys(const struct draft *d, const struct request *rq, struct byt
     reply_array(reply, count);
     if (count > 0) reply_raw(reply, buf_bytes(&wire));
     buf_free(&wire);
+}
+
+/* ---- searches with the transaction's own writes */
+
+static bool is_searched(const struct txn_key *k, struct shard *s, const struct request *rq)
+{
+    return k->written && k->key.db == rq->key.db && search_reads_key(s, rq, k->key.name);
+}
+
+bool draft_changes_search(const struct draft *d, struct shard *own, const struct request *rq)
+{
+    EACH_SHARD (i, d->written)
+        for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next)
+            if (is_searched(k, own, rq)) return true;
+    return false;
+}
+
+static bool show_document(struct draft *d, struct txn_key *k, const struct request *rq,
+                          struct reply *reply)
+{
+    bool is_document = k->copy != NULL && document_is_type(record_type(k->copy));
+    if (is_document && k->kind == COPY_PARTIAL && !sandbox__copy_whole(d, k, reply)) return false;
+    search_show_uncommitted(k->overlay->shard, rq, &k->key, is_document ? k->copy : NULL);
+    return true;
+}
+
+bool draft_show_documents(struct draft *d, const struct request *rq, struct reply *reply)
+{
+    bool ok = true;
+    EACH_SHARD (i, d->written) {
+        struct slab *own = slab_use(d->shard[i]->slab);
+        for (struct txn_key *k = d->overlay[i]->keys; ok && k != NULL; k = k->next)
+            ok = !is_searched(k, d->shard[i], rq) || show_document(d, k, rq, reply);
+        (void)slab_use(own);
+    }
+    return ok;
+}
+
+void draft_withdraw_documents(const struct draft *d, const struct request *rq)
+{
+    EACH_SHARD (i, d->written) {
+        struct slab *own = slab_use(d->shard[i]->slab);
+        search_withdraw_uncommitted(d->shard[i], rq);
+        (void)slab_use(own);
+    }
 }

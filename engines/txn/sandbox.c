@@ -352,6 +352,17 @@ bool draft_run(struct draft *d, uint64_t shards, const struct request *rq, struc
     return false;
 }
 
+bool sandbox__copy_whole(struct draft *d, struct txn_key *k, struct reply *reply)
+{
+    assert(k->written && k->kind == COPY_PARTIAL);
+    struct shard *s = enter(d, k->overlay->shard);
+    const struct record *stored = draft__stored(k);
+    bool ok = !k->stale && stored != NULL;
+    if (!ok) draft__reply_conflict(k->overlay, reply, "key", k->key.name, "has changed");
+    ok = ok && copy_whole(&(struct command){.draft = d, .reply = reply}, k, stored);
+    return leave(s) && ok;
+}
+
 bool sandbox__may_push(struct draft *d, const struct saved_args *push, struct reply *reply)
 {
     const struct txn_key *k = push->key;

@@ -4,12 +4,20 @@
  * may ask for further rounds. */
 #include "node/dispatch/ask.h"
 
+#include "engines/search/version.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "shard/base/budget.h"
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/running.h"
+
+#define URGENT_WAIT_NS 100000000u
+#define CUT_WAITS_MAX 3u /* A search fails once so many waits were too short for it. */
+#define TOO_SLOW_FOR_REPLICA                                                                       \
+    "-TRYAGAIN transactions kept overtaking this search, and a replica in a sync mode delays "     \
+    "them "                                                                                        \
+    "for 100 ms at most. Narrow the search, or send it to the primary"
 
 struct question {
     const struct engine *engine;
@@ -21,6 +29,7 @@ struct question {
     struct question *next, **link; /* Links the queries of the worker that asked. */
     const struct conn *conn;       /* NULL once the connection has closed. */
     uint64_t commits;              /* The commit counter when the query started. */
+    uint64_t cut_waits;            /* That counter when the query was first repeated. */
     bool saw_eof, repeated;
     _Atomic bool overtaken, too_large;
     struct running_query running; /* `killed` is also set when the client has gone. */
@@ -40,7 +49,7 @@ struct questions {
     const struct question *joining;
 };
 
-static _Atomic uint64_t commits, repeating, releases;
+static _Atomic uint64_t commits, repeating, releases, cut_waits;
 
 void ask_note_commit(void)
 {
@@ -55,6 +64,46 @@ bool ask_holds_commits(void)
 uint64_t ask_releases(void)
 {
     return releases;
+}
+
+void ask_replay_begins(uint64_t shards)
+{
+    assert(shards != 0);
+    EACH_SHARD (i, shards)
+        (void)search_take_changed(&node.workers[i]->shard);
+}
+
+void ask_replay_ends(uint64_t shards)
+{
+    uint64_t documents = 0;
+    assert(worker_is_held(node.workers[__builtin_ctzll(shards)]));
+    EACH_SHARD (i, shards)
+        documents += search_take_changed(&node.workers[i]->shard);
+    if (documents > 1) ask_note_commit();
+}
+
+bool ask_holds_replay(bool is_urgent)
+{
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    static _Atomic uint64_t began_ns; /* When the current wait began, or 0. */
+    static uint64_t free_until_ns, held_at;
+    if (likely(repeating == 0 && began_ns == 0)) return false;
+    (void)pthread_mutex_lock(&lock);
+    uint64_t now_ns = clock_mono_ns(&clock_real);
+    if (began_ns == 0 && now_ns >= free_until_ns) {
+        began_ns = now_ns;
+        held_at = releases;
+    }
+    assert(began_ns <= now_ns);
+    bool is_needed = repeating > 0 && held_at == releases;
+    bool holds = began_ns != 0 && is_needed && !(is_urgent && now_ns - began_ns > URGENT_WAIT_NS);
+    if (began_ns != 0 && !holds) {
+        cut_waits += is_needed;
+        free_until_ns = now_ns + (now_ns - began_ns);
+        began_ns = 0;
+    }
+    (void)pthread_mutex_unlock(&lock);
+    return holds;
 }
 
 static size_t question_bytes(void)
@@ -215,14 +264,16 @@ static void join_parts(struct call *c, void *arg, const struct bytes *parts, uin
     assert(*q->link == q && (!q->repeated || repeating > 0));
     for (uint32_t i = 0; i < count; i++)
         work_memory_release(&q->part[i].memory);
-    if (must_repeat(q, c)) {
+    if (!q->repeated) q->cut_waits = cut_waits;
+    bool gives_up = must_repeat(q, c) && cut_waits - q->cut_waits >= CUT_WAITS_MAX;
+    if (must_repeat(q, c) && !gives_up) {
         if (!q->repeated) repeating++;
         q->repeated = true;
         begin_first_round(c, q);
         return;
     }
     bool is_partial = q->plan != NULL && q->engine->plan_again(q->plan);
-    if (is_partial && !q->running.killed && !c->reply->muted) {
+    if (is_partial && !gives_up && !q->running.killed && !c->reply->muted) {
         begin_round(c, q);
         return;
     }
@@ -233,6 +284,7 @@ static void join_parts(struct call *c, void *arg, const struct bytes *parts, uin
     running_end(&q->running);
     run_join(q, c, parts, count,
              q->too_large ? "-" ERR_BUDGET
+             : gives_up   ? TOO_SLOW_FOR_REPLICA
              : is_partial ? "-" ERR_CANCELLED
                           : NULL);
     buf_free(&q->text);

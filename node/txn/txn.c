@@ -12,6 +12,7 @@
 #include "node/commands.h"
 #include "node/dispatch/admit.h"
 #include "node/dispatch/ask.h"
+#include "node/dispatch/ask_held.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/forward.h"
 #include "node/dispatch/step.h"
@@ -218,6 +219,18 @@ static void listing_step(struct step *s, struct worker *w, struct reply *reply)
     t->step_ok = true;
 }
 
+static void search_step(struct step *s, struct worker *w, struct reply *reply)
+{
+    struct transaction *t = (struct transaction *)s;
+    (void)w;
+    t->step_ok = draft_show_documents(&t->draft, &t->rq, reply);
+    if (t->step_ok)
+        ask_run_held(t->conn, &t->rq, reply);
+    else if (t->refused == 0)
+        note_conflict(t, reply);
+    draft_withdraw_documents(&t->draft, &t->rq);
+}
+
 /* ---- COMMIT */
 
 static void publish(void *shard, const struct request *rq)
@@ -400,6 +413,26 @@ static enum cmd_txn rule_of(const struct request *rq)
     return rule == 0 || (rule == IN_TXN_KEYS && has_refused_option(rq)) ? IN_TXN_REFUSED : rule;
 }
 
+/* Starts a search that must see the transaction's own writes. Returns false, with nothing done, if
+ * the request is not one. */
+static bool searches_draft(struct transaction *t, const struct request *rq)
+{
+    struct worker *w = t->worker;
+    if (rq->spec->preset != PRESET_SEARCH || !ask_is_query(rq->spec) ||
+        !draft_changes_search(&t->draft, &w->shard, rq))
+        return false;
+    if (proxy_searches_other_nodes(w))
+        dispatch__reply_error(
+            t->conn, "CROSSSLOT a search reads other nodes, so it cannot see the documents "
+                     "that this transaction has written. Search before writing them, or "
+                     "after TXN COMMIT");
+    else if (ask_awaits_index(w, rq))
+        t->conn->skip_batch = w->batch_id; /* Retry in the next loop iteration. */
+    else
+        start(t, rq, (struct step){.run = search_step, .shards = shards_all(), .here = true});
+    return true;
+}
+
 static bool run_admitted(struct transaction *t, struct request *rq, enum cmd_txn rule)
 {
     struct step step = {.run = message_step};
@@ -417,7 +450,7 @@ static bool run_admitted(struct transaction *t, struct request *rq, enum cmd_txn
         step.here = rq->spec->spread == SPREAD_SCRIPT;
         if (step.here) step.shards |= links_of_keys(rq->spec, rq->argv, rq->argc, &t->worker->args);
     } else if (rule != IN_TXN_MESSAGE) {
-        if (!watch(t, rq)) return false;
+        if (!watch(t, rq) || searches_draft(t, rq)) return false;
         if (rule != IN_TXN_LISTING || t->draft.written == 0) return true;
         step = (struct step){
             .run = listing_step, .shards = UINT64_MAX >> (64 - node.shards), .here = true};

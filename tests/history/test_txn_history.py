@@ -41,6 +41,14 @@ def marks(client):
     return set(keys)
 
 
+def search_inside(client, mark):
+    """A search has its place in a MULTI, whatever commits meanwhile, and sees what its own TXN has written."""
+    write, search = ("HSET", mark, "t", "word", "v", "abcd"), ("FT.SEARCH", "docs", "word", *ALL)
+    before, _, keys, during, _ = client.pipeline([("MULTI",), search, write, ("KEYS", "doc:*"), search, ("DEL", mark), ("EXEC",)])[-1]
+    assert sorted(keys) == sorted(during[1:]) == sorted([mark, *before[1:]])
+    assert mark in client.pipeline([("TXN", "BEGIN"), write, search, ("TXN", "ABORT")])[2]
+
+
 def has_committed(outcome):
     assert outcome == b"OK" or str(outcome).startswith("TXNCONFLICT"), outcome
     return outcome == b"OK"
@@ -76,6 +84,7 @@ def lap(node, number, ops):
                     transact(client, who, rng, ops)
                     if rng.random() < 0.05:
                         marks(client)
+                        search_inside(client, b"doc:passing:%d" % who)
         finally:
             ended.append(who)
 

@@ -118,3 +118,30 @@ def test_a_cursor_judges_changed_documents_again(order):
         found = [pairs_of(row) for row in page[1:] + c.call("FT.CURSOR", "READ", "i", cursor, "COUNT", 100)[0][1:]]
         check(found, 27 if order else 28, is_sorted=bool(order))
         assert [int(one["n"]) for one in found if one["t"] == b"new word"] == [reworded]
+
+
+@pytest.mark.parametrize("procedure", ["db.idx.fulltext.queryNodes('N', 'open')", "db.idx.vector.queryNodes('N', 'v', 20, vecf32([0, 0]))"])
+@pytest.mark.parametrize("rounds", [15, pytest.param(500, marks=pytest.mark.full)])
+def test_cypher_finds_the_nodes_of_its_snapshot(procedure, rounds):
+    """In every version, 20 nodes are open and near. The statement pauses before it searches."""
+    done = threading.Event()
+    turn = "MATCH (n:N) WHERE n.i < 100 WITH n, n.i % 5 = {} AS is SET n.t = CASE WHEN is THEN 'open' ELSE 'closed' END, " \
+           "n.v = vecf32([CASE WHEN is THEN 1 ELSE 1000 END, n.i])"
+
+    def write(client):
+        for number in itertools.takewhile(lambda _: not done.is_set(), itertools.count()):
+            client.call("GRAPH.QUERY", "g", turn.format(number % 5))
+
+    def read(client):
+        try:
+            for number in range(rounds):
+                query = f"UNWIND range(0, {number % 3 * 50000}) AS i WITH count(i) AS c CALL {procedure} YIELD node RETURN node.t, count(node)"
+                assert client.call("GRAPH.RO_QUERY", "g", query)[1] == [[b"open", 20]]
+        finally:
+            done.set()
+
+    with start_moon(shards=1) as node, node.client() as c:
+        for statement in ["UNWIND range(0, 999) AS i CREATE (:N {i: i, t: 'closed', v: vecf32([1000, i])})", turn.format(0),
+                          "CALL db.idx.fulltext.createNodeIndex('N', 't')", "CREATE VECTOR INDEX FOR (n:N) ON (n.v) OPTIONS {dimension: 2}"]:
+            c.call("GRAPH.QUERY", "g", statement)
+        together(client_of(node, write), client_of(node, read), client_of(node, read))

@@ -6,9 +6,10 @@ import pytest
 from moonlib.cluster import start_cluster
 from moonlib.contents import pairs_of
 from moonlib.offload import ALL_COLD, until_cold
+from moonlib.psync import follow
 from moonlib.resp import ReplyError
 from moonlib.server import start_moon
-from moonlib.together import client_of, together
+from moonlib.together import client_of, together, until
 
 SCHEMA = ("PREFIX", 1, "d", "SCHEMA", "t", "TEXT", "n", "NUMERIC", "status", "TAG",
           "v", "VECTOR", "HNSW", 6, "TYPE", "FLOAT32", "DIM", 2, "DISTANCE_METRIC", "L2")
@@ -108,3 +109,82 @@ def test_a_search_in_the_multi_of_a_cluster(primaries):
                 multi(c, ("DEL", "other{b}"), search, write)
         assert c.call("EXISTS", "d{b}", "other{b}") == 2
         assert multi(c, ("DEL", "d{b}"), search) == [1, [0]]
+
+
+def test_a_search_in_a_txn_sees_its_own_writes_and_leaves_no_trace(node, c):
+    c.pipeline([(*document(i), *(word for j in range(300 * (i == 1)) for word in (f"f{j}", "x" * 100))) for i in range(5)])
+    queries = [query for query, _ in COUNTING if query[0] not in ("FT.INFO", "FT.HYBRID")] + [("FT.TAGVALS", "i", "status")]
+    with node.client() as other:
+        before = other.pipeline(queries)
+        c.pipeline([("TXN", "BEGIN"), document(5), document(6), ("DEL", "d0"), ("HSET", "d1", "n", 99), ("SET", "d2", 1),
+                    ("HSET", "d3", "n", "no number")])
+        assert [count(c.call(*query)) for query, count in COUNTING] == [4] * len(COUNTING)
+        _, key, fields = c.call("FT.SEARCH", "i", "word @n:[99 99]")
+        assert (key, pairs_of(fields)["n"], len(fields)) == (b"d1", b"99", 2 * 304)
+        c.pipeline([("HSET", f"d{i}", "status", "closed") for i in (1, 4, 5, 6)])
+        assert c.call("FT.TAGVALS", "i", "status") == [b"closed"]
+        assert other.pipeline(queries) == before and pairs_of(other.call("FT.INFO", "i"))["hash_indexing_failures"] in (0, b"0")
+        assert c.call("TXN", "COMMIT") == b"OK"
+        assert sorted(other.call("FT.SEARCH", "i", "@status:{closed}", "NOCONTENT")[1:]) == [b"d1", b"d4", b"d5", b"d6"]
+
+
+def test_a_txn_cannot_search_other_nodes_for_its_own_documents():
+    with start_cluster(2) as cluster, cluster.nodes[0].client() as c:
+        search = ("FT.SEARCH", "i", "word", "NOCONTENT")
+        c.call("FT.CREATE", "i", *SCHEMA)
+        replies = c.pipeline([("TXN", "BEGIN", "READCOMMITTED"), ("SET", "other{b}", 1), search, document(1, "d{b}"), search, ("TXN", "COMMIT"), search])
+        assert replies[2] == [0] and "cannot see the documents" in str(replies[4]) and replies[5:] == [b"OK", [1, b"d{b}"]]
+
+
+def commit_and_search(primary, replica, keys, rounds):
+    """Commits add and delete all the keys together, while the replica is searched."""
+    done = []
+
+    def write(client):
+        while not done:
+            client.pipeline([("TXN", "BEGIN"), *(document(0, key) for key in keys), ("TXN", "COMMIT"),
+                             ("TXN", "BEGIN"), *(("DEL", key) for key in keys), ("TXN", "COMMIT")])
+
+    def search(client):
+        try:
+            for _ in range(rounds):
+                assert client.call("FT.SEARCH", "i", "word", "NOCONTENT", "SORTBY", "t")[0] % len(keys) == 0
+        finally:
+            done.append(True)
+
+    together(lambda: write(primary), lambda: search(replica))
+
+
+def test_a_replica_matches_all_documents_of_a_commit_or_none(node, c):
+    with start_moon(shards=2) as copy, copy.client() as replica:
+        c.pipeline([document(i, f"d:{i}") for i in range(1600)])
+        follow(replica, node.port)
+        commit_and_search(c, replica, [f"d{i}" for i in range(8)], 60)
+
+
+def test_a_replica_of_a_group_matches_all_documents_of_a_commit_or_none():
+    with start_cluster(1, 1, shards=2) as cluster, cluster.nodes[0].client() as c, cluster.nodes[1].client() as replica:
+        c.call("FT.CREATE", "i", *SCHEMA)
+        c.pipeline([document(i, f"d:{i}") for i in range(1600)])
+        replica.call("READONLY", "AFTER", c.call("CLIENT", "TOKEN"))
+        until(lambda: replica.pipeline([("FT.SEARCH", "i", "word", "LIMIT", 0, 0)]) == [[1600]])
+        commit_and_search(c, replica, [f"d{i}" for i in range(8)], 60)
+
+
+def test_a_replica_does_not_find_an_expired_field():
+    with (start_moon(args=["--enable-debug-command", "yes"]) as source, start_moon(shards=2) as copy,
+          source.client() as c, copy.client() as replica):
+        c.pipeline([("DEBUG", "SET-ACTIVE-EXPIRE", 0), ("FT.CREATE", "i", *SCHEMA), *map(document, range(4))])
+        follow(replica, source.port)
+        c.pipeline([("HPEXPIRE", "d0", 1, "FIELDS", 1, "status"), ("HPEXPIRE", "d1", 1, "FIELDS", 2, "t", "v"),
+                    ("HPEXPIRE", "d2", 1, "FIELDS", 4, "t", "n", "status", "v"), ("HEXPIRE", "d1", 9000, "FIELDS", 1, "n")])
+        until(lambda: replica.call("HGETALL", "d2") == [])
+
+        def found(query, *options):
+            return sorted(replica.call("FT.SEARCH", "i", query, "NOCONTENT", *options)[1:])
+
+        assert found("*") == [b"d0", b"d1", b"d3"] and b"d0" not in found("@status:{open}")
+        assert found("word") == found("*=>[KNN 4 @v $b]", *ORIGIN) == [b"d0", b"d3"]
+        assert sorted(pairs_of(replica.call("FT.SEARCH", "i", "@n:[0 0]")[2])) == ["n", "t", "v"]
+        c.pipeline([document(0), document(2), ("DEL", "d1")])
+        until(lambda: found("word @status:{open}") == found("*") == [b"d0", b"d2", b"d3"])

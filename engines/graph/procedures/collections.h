@@ -15,7 +15,7 @@ struct gid {
     union {
         double score;
         uint32_t edge;
-        const void *item;
+        void *item;
     };
 };
 struct gidset {

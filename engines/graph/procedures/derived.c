@@ -2,11 +2,15 @@
  *
  * A write only marks an id as pending. Background work indexes the committed value and clears the mark. A query first
  * indexes pending ids as it sees them, and leaves the marks, since its view may be old or be rolled back. It checks each
- * hit against its own snapshot. */
+ * hit against its own snapshot.
+ *
+ * Background work and other queries can move an entry away from that snapshot, before the search
+ * or while it pauses. They log the id, and the search judges the logged ids by their values. */
 #include "engines/graph/procedures/derived_priv.h"
 
 #include <stdio.h>
 
+#include "shard/base/assert.h"
 #include "shard/base/clock.h"
 #include "shard/base/hash.h"
 
@@ -22,6 +26,12 @@ struct entry {
     };
     uint32_t len, doc; /* len 0: not in the index */
     bool pending;
+};
+
+struct logged {
+    uint64_t txn; /* The newest transaction at that time. */
+    uint32_t id;
+    bool is_changed; /* Otherwise the entry has only lost its mark. */
 };
 
 static uint32_t id_at(const struct buf *ids, size_t i)
@@ -121,6 +131,7 @@ struct gderived *gderived_new(struct gctx *c, const struct graph_index *index)
     buf_init(&d->pages, MEM_ENGINE);
     buf_init(&d->pending, MEM_ENGINE);
     buf_init(&d->owners, MEM_ENGINE);
+    buf_init(&d->log, MEM_ENGINE);
     if ((index->kind == GRAPH_INDEX_FULLTEXT ? make_text : make_vectors)(c, d, index->options))
         return d;
     mem_free(MEM_ENGINE, d, sizeof *d);
@@ -142,13 +153,62 @@ void gderived_free(struct gderived *d)
     buf_free(&d->pages);
     buf_free(&d->pending);
     buf_free(&d->owners);
+    buf_free(&d->log);
     mem_free(MEM_ENGINE, d, sizeof *d);
 }
 
 size_t gderived_bytes(const struct gderived *d)
 {
-    return sizeof *d + d->pages.cap + d->pending.cap + d->owners.cap + d->entry_bytes +
+    return sizeof *d + d->pages.cap + d->pending.cap + d->owners.cap + d->log.cap + d->entry_bytes +
            (d->text != NULL ? text_bytes(d->text) : vectors_bytes(d->vectors));
+}
+
+/* ---- The log of entries that open transactions must check */
+
+static uint64_t log_end(const struct gderived *d)
+{
+    return d->log_start + d->log.len / sizeof(struct logged);
+}
+
+static const struct logged *logged_at(const struct gderived *d, uint64_t position)
+{
+    assert(position >= d->log_start && position < log_end(d));
+    return (const struct logged *)(const void *)d->log.data + (position - d->log_start);
+}
+
+/* Returns the position of the first item that was logged after that transaction began. */
+static uint64_t log_since(const struct gderived *d, uint64_t txn)
+{
+    uint64_t low = d->log_start, high = log_end(d);
+    while (low < high) {
+        uint64_t middle = low + (high - low) / 2;
+        if (logged_at(d, middle)->txn < txn)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
+}
+
+static void log_entry(struct gderived *d, uint32_t id, bool is_changed)
+{
+    const struct logged item = {.txn = d->newest_txn, .id = id, .is_changed = is_changed};
+    buf_add(&d->log, &item, sizeof item);
+}
+
+void gderived_txn_begins(struct gderived *d, uint64_t number)
+{
+    d->newest_txn = number;
+}
+
+void gderived_txns_ended(struct gderived *d, uint64_t below)
+{
+    uint64_t unused = log_since(d, below) - d->log_start;
+    size_t bytes = unused * sizeof(struct logged);
+    if (bytes == 0 || bytes < d->log.len / 2) return; /* That keeps the cost of moving linear. */
+    buf_consume(&d->log, bytes);
+    buf_shrink(&d->log, 4096);
+    d->log_start += unused;
 }
 
 /* ---- content */
@@ -188,7 +248,6 @@ struct gvalue gderived__value(struct gctx *c, const struct gderived *d, uint32_t
 static void put_text(struct gderived *d, uint32_t id, struct bytes text)
 {
     struct entry *e = entry_of(d, id);
-    if (bytes_equal(text, bytes_view(e->text, e->len))) return;
     if (e->len > 0) text_remove(d->text, e->doc, 0, bytes_view(e->text, e->len));
     mem_free(MEM_ENGINE, e->text, e->len);
     d->entry_bytes += text.len - e->len;
@@ -205,12 +264,25 @@ static void put_vector(struct gderived *d, uint32_t id, struct bytes blob)
 {
     struct entry *e = entry_of(d, id);
     uint64_t hash = blob.len > 0 ? hash_bytes(blob) : 0;
-    if (e->len == blob.len && e->hash == hash) return;
     enum rc rc = blob.len > 0 ? vectors_put(d->vectors, id, blob) : RC_INVALID;
     if (rc == RC_NOMEM) mem_die(blob.len);
     if (rc != RC_OK && e->len > 0) vectors_remove(d->vectors, id);
     e->len = rc == RC_OK ? (uint32_t)blob.len : 0;
     e->hash = hash;
+}
+
+static struct bytes bytes_of_value(const struct gderived *d, struct gvalue v)
+{
+    return d->text != NULL ? gv_bytes(v) : bytes_view(v.floats, v.len * sizeof(float));
+}
+
+static bool has_value(const struct gderived *d, uint32_t id, struct gvalue v)
+{
+    const struct entry *e = entry_of(d, id);
+    struct bytes value = bytes_of_value(d, v);
+    if (e->len != value.len || value.len == 0) return e->len == value.len;
+    return d->text != NULL ? bytes_equal(value, bytes_view(e->text, e->len))
+                           : e->hash == hash_bytes(value);
 }
 
 static bool refresh(struct gctx *c, struct gderived *d, uint32_t id)
@@ -221,10 +293,10 @@ static bool refresh(struct gctx *c, struct gderived *d, uint32_t id)
     if (d->viewer != c->random) d->viewer = 0;
     /* If reading paused the query, background work may have cleared the mark. */
     mark_pending(d, id);
-    if (d->text != NULL)
-        put_text(d, id, gv_bytes(v));
-    else
-        put_vector(d, id, bytes_view(v.floats, v.len * sizeof(float)));
+    if (!has_value(d, id, v)) {
+        (d->text != NULL ? put_text : put_vector)(d, id, bytes_of_value(d, v));
+        log_entry(d, id, true);
+    }
     gpool_rewind(c, &c->scratch, mark);
     return gctx_work(c, 20 + v.len);
 }
@@ -239,6 +311,7 @@ bool gderived_work(struct gderived *d, struct gctx *c, uint32_t budget_us)
         uint32_t id = id_at(&d->pending, d->pending.len / sizeof id - 1);
         if (!refresh(c, d, id)) break;
         entry_of(d, id)->pending = false;
+        log_entry(d, id, false);
         d->pending.len -= sizeof id;
     } while (d->pending.len > 0 && clock_ticks_to_ns(clock_ticks() - began) / 1000 < budget_us);
     buf_shrink(&d->pending, 4096);
@@ -284,4 +357,63 @@ bool gderived__open(struct gctx *c, enum graph_index_kind kind, bool edges, stru
         "ArgumentError: there is no such VECTOR index on :%.*s: see CALL db.indexes(), or "
         "make it with CREATE VECTOR INDEX",
         (int)label.len, (const char *)label.text);
+}
+
+/* ---- Entries that have drifted from a query's snapshot */
+
+static bool add_drifted(struct gctx *c, struct gderived *d, uint64_t end, struct gidset *ids)
+{
+    uint64_t at = log_since(d, graph_txn_number(c->txn));
+    bool agrees = true;
+    if (d->checker == c->random && d->checked > at) at = d->checked;
+    for (; at < end && gctx_work(c, 8); at++) {
+        struct gpool mark = c->scratch;
+        uint32_t id = logged_at(d, at)->id;
+        bool is_same = has_value(d, id, gderived__value(c, d, id));
+        gpool_rewind(c, &c->scratch, mark);
+        agrees &= is_same;
+        if (!is_same && gidset_add(c, ids, id) == NULL) return false;
+    }
+    d->checker = agrees && !c->failed ? c->random : 0;
+    d->checked = end;
+    return !c->failed;
+}
+
+bool gderived__begin_drift(struct gctx *c, const struct gidset *indexes, struct gdrift *out)
+{
+    *out = (struct gdrift){.from = gctx_alloc(c, indexes->count * sizeof *out->from)};
+    for (uint32_t i = 0; i < indexes->count && !c->failed; i++) {
+        out->from[i] = log_end(indexes->items[i].item);
+        (void)add_drifted(c, indexes->items[i].item, out->from[i], &out->ids);
+    }
+    return !c->failed;
+}
+
+bool gderived__end_drift(struct gctx *c, const struct gidset *indexes, struct gdrift *drift)
+{
+    for (uint32_t i = 0; i < indexes->count; i++) {
+        const struct gderived *d = indexes->items[i].item;
+        for (uint64_t end = log_end(d); drift->from[i] < end; drift->from[i]++) {
+            struct logged item = *logged_at(d, drift->from[i]);
+            if (!gctx_work(c, 1) ||
+                (item.is_changed && gidset_add(c, &drift->ids, item.id) == NULL))
+                return false;
+        }
+    }
+    return true;
+}
+
+bool gderived__copy(struct gctx *c, const struct gidset *indexes, const struct gidset *ids,
+                    struct gidset *out)
+{
+    struct graph_index index;
+    for (uint32_t cursor = 0; graph_next_index(c, &cursor, &index);) {
+        const struct gid *shared = gidset_find(indexes, index.keys[0]);
+        if (shared == NULL || shared->item != index.derived) continue;
+        struct gid *own = gidset_add(c, out, index.keys[0]);
+        if (own == NULL || (own->item = gderived_new(c, &index)) == NULL) return false;
+        for (uint32_t i = 0; i < ids->count; i++)
+            if (!refresh(c, own->item, ids->items[i].id)) return false;
+    }
+    return !c->failed;
 }

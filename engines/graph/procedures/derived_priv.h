@@ -15,6 +15,12 @@ struct gderived {
     /* The query that the pending entries agree with, known by its random state; 0: none. One that searches once for each of
      * its rows then catches up only once. */
     uint64_t viewer;
+    /* The entries that were changed, or lost their marks, since the oldest open transaction began.
+     * Positions in it count from the first item ever, and `log_start` is that of its front. */
+    struct buf log;
+    uint64_t log_start, newest_txn;
+    /* The query that last found no entry of the log to differ from its view, up to that position. */
+    uint64_t checker, checked;
     size_t entry_bytes;
 
     struct text *text; /* NULL in a vector index */
@@ -34,6 +40,19 @@ static inline struct gvalue gderived__entity(const struct gderived *d, uint32_t 
  * property's name, or null for all. Fails if there is none. */
 bool gderived__open(struct gctx *c, enum graph_index_kind kind, bool edges, struct gvalue label,
                     struct gvalue key, struct gidset *out);
+/* The ids for which a search cannot trust the indexes, because other work has moved their entries
+ * away from the query's snapshot. The search must judge these by their values. */
+struct gdrift {
+    struct gidset ids;
+    uint64_t *from; /* For each index, the position in its log up to which `ids` is complete. */
+};
+/* Call the first after gderived__open(), and the second after reading the indexes. */
+bool gderived__begin_drift(struct gctx *c, const struct gidset *indexes, struct gdrift *out);
+bool gderived__end_drift(struct gctx *c, const struct gidset *indexes, struct gdrift *drift);
+/* Adds to `out` a private index like each of `indexes`, which has only those ids, as the query sees
+ * them. The caller frees them with gderived_free(), also after a failure. */
+bool gderived__copy(struct gctx *c, const struct gidset *indexes, const struct gidset *ids,
+                    struct gidset *out);
 /* What belongs in the index for this id as the query sees it; else null. */
 struct gvalue gderived__value(struct gctx *c, const struct gderived *d, uint32_t id);
 /* The id behind a document of the text index; GRAPH_NONE unless the query sees that very text there. */

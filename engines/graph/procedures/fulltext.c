@@ -4,6 +4,7 @@
 
 #include "engines/graph/store/valid.h"
 #include "engines/search/query/query.h"
+#include "shard/base/assert.h"
 
 #define QUERY_BYTES_MAX 65536
 #define STEP_WORK 1000 /* of one step of the text index */
@@ -11,6 +12,8 @@
 struct fulltext {
     struct gctx *c;
     struct gidset indexes;
+    /* If `indexes` are private copies, these are the graph's, whose statistics also count. */
+    struct gidset shared;
     double *scores; /* of a window */
 };
 
@@ -38,18 +41,33 @@ static bool read_part(struct fulltext *f, const struct gderived *d, struct part 
     return true;
 }
 
+/* Adds the index's statistics for the term to `counts` and the scorer. */
+static void count_term(struct fulltext *f, const struct gderived *d, const struct text_term *term,
+                       struct buf *counts, struct text_scorer *scorer)
+{
+    struct buf own = {.tag = MEM_EXEC};
+    struct text_steps steps = {0};
+    uint64_t docs, words;
+    while (gctx_work(f->c, STEP_WORK) && text_count_some(d->text, term, &own, &steps))
+        continue;
+    enum rc rc = f->c->failed ? RC_OK : text_counts_add(counts, buf_bytes(&own));
+    assert(rc == RC_OK);
+    buf_free(&own);
+    text_totals(d->text, &docs, &words);
+    scorer->docs += docs;
+    scorer->words += words;
+}
+
 static bool find_term(struct fulltext *f, const struct gderived *d, const struct node *n,
                       struct gidset *out)
 {
     struct text_term term = n->term;
     term.fields = 1;
-    struct buf counts;
-    buf_init(&counts, MEM_EXEC);
-    struct text_steps steps = {0};
-    while (gctx_work(f->c, STEP_WORK) && text_count_some(d->text, &term, &counts, &steps))
-        continue;
+    struct buf counts = {.tag = MEM_EXEC};
     struct text_scorer scorer = {.how = TEXT_BM25STD, .weight = n->weight * d->weight};
-    text_totals(d->text, &scorer.docs, &scorer.words);
+    const struct gid *shared = gidset_find(&f->shared, d->on.key);
+    count_term(f, d, &term, &counts, &scorer);
+    if (shared != NULL) count_term(f, shared->item, &term, &counts, &scorer);
     struct part *part =
         f->c->failed ? NULL : text_part(d->text, &term, buf_bytes(&counts), &scorer);
     if (part != NULL) {
@@ -169,6 +187,32 @@ static bool find_text(struct fulltext *f, struct bytes text, struct gidset *out)
     return !f->c->failed;
 }
 
+/* Searches private indexes that hold only the ids which have drifted, and puts their hits in the
+ * place of those that the graph's indexes gave for these ids. */
+static bool correct_hits(const struct fulltext *f, struct bytes text, const struct gidset *drifted,
+                         struct gidset *hits)
+{
+    struct fulltext own = {.c = f->c, .shared = f->indexes, .scores = f->scores};
+    struct gidset right = {0};
+    bool ok =
+        gderived__copy(f->c, &f->indexes, drifted, &own.indexes) && find_text(&own, text, &right);
+    for (uint32_t i = 0; i < own.indexes.count; i++)
+        if (own.indexes.items[i].item != NULL) gderived_free(own.indexes.items[i].item);
+    for (uint32_t i = 0; ok && i < hits->count; i++)
+        if (gidset_find(drifted, hits->items[i].id) == NULL)
+            ok = add_score(f->c, &right, hits->items[i].id, hits->items[i].score);
+    *hits = right;
+    return ok;
+}
+
+static bool find_in_snapshot(struct fulltext *f, struct bytes text, struct gidset *hits)
+{
+    struct gdrift drift;
+    return gderived__begin_drift(f->c, &f->indexes, &drift) && find_text(f, text, hits) &&
+           gderived__end_drift(f->c, &f->indexes, &drift) &&
+           (drift.ids.count == 0 || correct_hits(f, text, &drift.ids, hits));
+}
+
 static bool search(struct gctx *c, struct gprocedure_call *call, bool edges)
 {
     struct fulltext f = {.c = c, .scores = gctx_alloc(c, WINDOW_DOCS * sizeof(double))};
@@ -178,7 +222,7 @@ static bool search(struct gctx *c, struct gprocedure_call *call, bool edges)
     if (f.scores == NULL || !gproc__expect(c, "the query", text, GV_STRING) ||
         !gproc__expect_range(c, "the length of the query", gv_int(text.len), 0, QUERY_BYTES_MAX) ||
         !gderived__open(c, GRAPH_INDEX_FULLTEXT, edges, call->args[0], gv_null(), &f.indexes) ||
-        (f.indexes.count > 0 && !find_text(&f, gv_bytes(text), &hits)))
+        (f.indexes.count > 0 && !find_in_snapshot(&f, gv_bytes(text), &hits)))
         return false;
     for (uint32_t i = 0; i < hits.count; i++)
         if (graph_shows(c, edges ? gv_edge(hits.items[i].id) : gv_node(hits.items[i].id)) &&

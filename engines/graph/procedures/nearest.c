@@ -5,47 +5,64 @@
 #define STEP_US 20
 #define STEP_WORK 1000
 
+struct nearest_query {
+    const struct gidset *indexes; /* It has only `d`. */
+    const struct gderived *d;
+    struct gvalue vector;
+    struct gdrift drift;
+    struct gqueue ranked;
+};
+
 /* Distances are measured again, on the vectors that the query's snapshot has. */
-static bool rank_hits(struct gctx *c, const struct gderived *d, struct gvalue vector,
-                      struct vector_search *search, struct gqueue *ranked)
+static bool rank(struct gctx *c, struct nearest_query *q, uint32_t id)
+{
+    struct gpool mark = c->scratch;
+    struct gvalue stored = gderived__value(c, q->d, id), distance;
+    if (stored.type == GV_NULL || !graph_shows(c, gderived__entity(q->d, id)) ||
+        !gv_vector_distance(c, stored, q->vector, q->d->cosine, &distance))
+        return !c->failed;
+    gpool_rewind(c, &c->scratch, mark);
+    return gqueue_push(c, &q->ranked, (struct gqueued){.first = distance.f, .third = id});
+}
+
+/* Ranks the hits whose entries have not drifted. */
+static bool rank_hits(struct gctx *c, struct nearest_query *q, struct vector_search *search)
 {
     for (bool more = true; more;) {
         more = vector_search_step(search, STEP_US);
         if (!gctx_work(c, STEP_WORK)) return false;
     }
+    if (!gderived__end_drift(c, q->indexes, &q->drift)) return false;
     uint32_t count = 0;
     const struct vector_hit *hits = vector_search_hits(search, &count);
-    for (uint32_t i = 0; i < count && !c->failed; i++) {
-        struct gpool mark = c->scratch;
-        struct gvalue stored = gderived__value(c, d, hits[i].doc), distance;
-        if (stored.type == GV_NULL || !graph_shows(c, gderived__entity(d, hits[i].doc)) ||
-            !gv_vector_distance(c, stored, vector, d->cosine, &distance))
-            continue;
-        gpool_rewind(c, &c->scratch, mark);
-        if (!gqueue_push(c, ranked, (struct gqueued){.first = distance.f, .third = hits[i].doc}))
+    for (uint32_t i = 0; i < count; i++)
+        if (gidset_find(&q->drift.ids, hits[i].doc) == NULL && !rank(c, q, hits[i].doc))
             return false;
-    }
-    return !c->failed;
+    return true;
 }
 
-/* VALID_AT hides hits: the search is widened until k are left. */
-static bool find_shown(struct gctx *c, const struct gderived *d, struct gvalue vector, uint64_t k,
-                       struct gqueue *ranked)
+/* VALID_AT and drift take hits away, so the search is widened until k are left. */
+static bool find_shown(struct gctx *c, struct nearest_query *q, uint64_t k)
 {
-    uint64_t all = vectors_count(d->vectors);
-    if (all == 0) return true;
     for (uint64_t wanted = k;; wanted *= 4) {
-        struct vector_query query = {.blob = bytes_view(vector.floats, vector.len * sizeof(float)),
-                                     .k = (uint32_t)(wanted < all ? wanted : all),
-                                     .ef = d->ef_runtime};
+        /* Vectors that are added during the search must not displace any. */
+        uint64_t all = vectors_count(q->d->vectors), most = all + q->drift.ids.count;
+        struct vector_query query = {
+            .blob = bytes_view(q->vector.floats, q->vector.len * sizeof(float)),
+            .k = (uint32_t)(wanted < most ? wanted : most),
+            .ef = q->d->ef_runtime};
         struct vector_search *search = NULL;
-        if (vector_search_new(d->vectors, &query, &search) != RC_OK)
+        q->ranked = (struct gqueue){0};
+        if (all == 0) return gderived__end_drift(c, q->indexes, &q->drift);
+        if (vector_search_new(q->d->vectors, &query, &search) != RC_OK)
             return gctx_fail(
                 c, "ArgumentError: the numbers of this vector are too large to search with");
-        *ranked = (struct gqueue){0};
-        bool ok = rank_hits(c, d, vector, search, ranked);
+        bool ok = rank_hits(c, q, search);
         vector_search_free(search);
-        if (!ok || !c->valid.on || ranked->count >= k || wanted >= all) return ok;
+        bool drifts = q->drift.ids.count > 0;
+        if (!ok || !(c->valid.on || drifts) || q->ranked.count >= k ||
+            wanted >= all + q->drift.ids.count)
+            return ok;
     }
 }
 
@@ -61,9 +78,11 @@ static bool nearest(struct gctx *c, struct gprocedure_call *call, bool edges)
     if (vector.len != d->dimension)
         return gctx_fail(c, "ArgumentError: Vector dimension mismatch, expected %u but got %u",
                          d->dimension, vector.len);
-    struct gqueue ranked = {0};
-    bool ok = find_shown(c, d, vector, (uint64_t)k.i, &ranked);
-    for (struct gqueued hit; ok && k.i-- > 0 && gqueue_pop(c, &ranked, &hit);)
+    struct nearest_query q = {.indexes = &indexes, .d = d, .vector = vector};
+    bool ok = gderived__begin_drift(c, &indexes, &q.drift) && find_shown(c, &q, (uint64_t)k.i);
+    for (uint32_t i = 0; ok && i < q.drift.ids.count; i++)
+        ok = gctx_work(c, 20 + vector.len) && rank(c, &q, q.drift.ids.items[i].id);
+    for (struct gqueued hit; ok && k.i-- > 0 && gqueue_pop(c, &q.ranked, &hit);)
         ok = call->yield(call,
                          (struct gvalue[]){gderived__entity(d, hit.third), gv_float(hit.first)});
     return ok && !c->failed;

@@ -13,6 +13,9 @@ void gderived_changed(struct gderived *d, uint32_t id);
 /* Background work on noted ids. c->txn reads the newest version and no writer is running; readers may be suspended.
  * True: call again. */
 bool gderived_work(struct gderived *d, struct gctx *c, uint32_t budget_us);
+/* A transaction with that number begins; or all with lower numbers have ended. */
+void gderived_txn_begins(struct gderived *d, uint64_t number);
+void gderived_txns_ended(struct gderived *d, uint64_t below);
 size_t gderived_bytes(const struct gderived *d);
 /* When no transaction can see the index any more. */
 void gderived_free(struct gderived *d);
@@ -20,5 +23,6 @@ void gderived_free(struct gderived *d);
 /* The store defines this one, for the start of a search: if t reads a fork, it tells `d` again of the fork's changes, which
  * background work on the origin forgets. */
 void graph_repeat_changes(const struct graph_txn *t, struct gderived *d);
+uint64_t graph_txn_number(const struct graph_txn *t);
 
 #endif

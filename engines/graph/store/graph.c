@@ -35,6 +35,7 @@ struct graph {
     struct graph_txn *newest;
     struct garbage *garbage;
     struct derived *derived;
+    uint64_t begun; /* The number of its latest transaction. */
     uint32_t references, writers;
     bool derived_due;
 };
@@ -172,6 +173,11 @@ void graph_repeat_changes(const struct graph_txn *t, struct gderived *d)
 
 /* ---- derived indexes */
 
+uint64_t graph_txn_number(const struct graph_txn *t)
+{
+    return t->number;
+}
+
 void graph__adopt_derived(struct graph *g, struct gderived *d, uint32_t index)
 {
     struct derived *link = mem_alloc(MEM_ENGINE, sizeof *link);
@@ -304,6 +310,9 @@ struct graph_txn *graph_begin(struct graph *g, bool writes)
     t->older = g->newest;
     if (t->older != NULL) t->older->newer = t;
     g->newest = t;
+    t->number = ++g->begun;
+    for (const struct derived *d = g->derived; d != NULL; d = d->next)
+        gderived_txn_begins(d->content, t->number);
     g->writers += writes;
     gheap_init(&t->heap, t->base.serial);
     grecord_draft_init(&t->draft);
@@ -374,6 +383,8 @@ void graph_end(struct graph_txn *t)
     struct graph *g = t->graph;
     *(t->newer != NULL ? &t->newer->older : &g->newest) = t->older;
     if (t->older != NULL) t->older->newer = t->newer;
+    for (const struct derived *d = g->derived; t->older == NULL && d != NULL; d = d->next)
+        gderived_txns_ended(d->content, t->newer != NULL ? t->newer->number : UINT64_MAX);
     discard(g, &t->kept, t->base.serial + 1);
     if (t->writes) end_writer(g, t);
     mem_free(MEM_EXEC, t, sizeof *t);

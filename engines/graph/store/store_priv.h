@@ -41,6 +41,7 @@ struct graph_txn {
     struct graph *graph;
     struct graph_txn *older, *newer;
     struct buf kept; /* refs of retired blocks that it is the newest to see */
+    uint64_t number; /* A graph numbers its transactions as they begin. */
     bool writes, committed;
     bool replays; /* applies an effect: logs none, and checks no constraint */
     struct gheap heap;

@@ -2,6 +2,7 @@
 #include <math.h>
 
 #include "engines/search/aggregate/rows.h"
+#include "engines/search/index/stand_ins.h"
 #include "engines/search/query/awaited.h"
 #include "engines/search/query/plan.h"
 #include "engines/search/text/words.h"
@@ -142,7 +143,7 @@ static struct value *make_row(struct making *m, const struct doc *doc, double sc
     double yields[YIELDS_MAX];
     if (m->needs_hash) {
         struct db_key key = db_key(m->ix->def->db, doc_key(doc));
-        r = engine_find(m->e->host, &key);
+        r = index_record(m->ix, &key);
         if (!document_fits(m->ix->def, r)) return NULL;
     }
     uint32_t count = m->a.first->count;

@@ -102,17 +102,35 @@ struct doc *docs_add(struct docs *d, const struct db_key *key)
     return doc;
 }
 
-void docs_remove(struct docs *d, struct doc *doc)
+static void remove_key(struct docs *d, struct doc *doc)
 {
     struct table_pos pos;
     struct doc *found = table_find(&d->by_key, hash_of(doc), doc_key(doc), key_of, &pos);
     assert(found == doc);
     table_remove(&d->by_key, &pos, hash_of);
+    d->count--;
+}
+
+void docs_hide(struct docs *d, struct doc *doc)
+{
+    remove_key(d, doc);
+    docs_set_expire(d, doc, 0);
+}
+
+void docs_unhide(struct docs *d, struct doc *doc, int64_t expire_ms)
+{
+    if (!table_insert(&d->by_key, hash_of(doc), doc, hash_of, NULL)) mem_die(sizeof *doc);
+    d->count++;
+    docs_set_expire(d, doc, expire_ms);
+}
+
+void docs_remove(struct docs *d, struct doc *doc)
+{
+    remove_key(d, doc);
     docs_set_expire(d, doc, -1);
     set_live(d, doc->number, false);
     if (doc->number != doc->first) leave(d, doc->first);
     leave(d, doc->number);
-    d->count--;
     d->bytes -= doc_bytes(doc);
     mem_free(MEM_ENGINE, doc, doc_bytes(doc));
 }

@@ -43,6 +43,9 @@ bool docs_free_some(struct docs *d, uint32_t max);
 struct doc *docs_find(const struct docs *d, const struct db_key *key);
 struct doc *docs_add(struct docs *d, const struct db_key *key);
 void docs_remove(struct docs *d, struct doc *doc);
+/* A hidden document keeps its numbers, but counts as expired and is not found by its key. */
+void docs_hide(struct docs *d, struct doc *doc);
+void docs_unhide(struct docs *d, struct doc *doc, int64_t expire_ms);
 void docs_renumber(struct docs *d, struct doc *doc);
 void docs_set_expire(struct docs *d, struct doc *doc, int64_t expire_ms);
 /* These return the document that has this number now, or that had it first, or NULL. */

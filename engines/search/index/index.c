@@ -4,6 +4,7 @@
 
 #include "engines/search/index/past.h"
 #include "engines/search/index/several.h"
+#include "engines/search/index/stand_ins.h"
 #include "engines/search/text/words.h"
 #include "engines/search/vector/inspect.h"
 #include "engines/search/vector/team.h"
@@ -63,7 +64,7 @@ struct bytes index_vector_at(const union store *s, uint32_t first, uint32_t whic
 {
     struct index *ix = s->owner;
     const struct doc *doc = docs_by_first(&ix->docs, first);
-    const struct record *r = doc == NULL ? NULL : index_hash(ix->host, ix, doc);
+    const struct record *r = doc == NULL ? NULL : index_hash(ix, doc);
     struct arena *arena = &ix->vectors[ix->vectors_made++ % COUNT_OF(ix->vectors)];
     arena_rewind(arena, arena_start);
     return document_vector(&ix->def->fields[s - ix->stores], r, which, arena);
@@ -297,7 +298,7 @@ bool index_free_some(struct index *ix)
         if (!free_store(ix, ix->freed)) ix->freed++;
         return true;
     }
-    if (docs_free_some(&ix->docs, FREED_DOCS)) return true;
+    if (stand_ins_free_some(ix) || docs_free_some(&ix->docs, FREED_DOCS)) return true;
     mem_free(MEM_ENGINE, ix->stores, ix->def->fields_count * sizeof *ix->stores);
     free_failures(ix);
     synonyms_free(&ix->synonyms);
@@ -431,6 +432,7 @@ static void note_failure(struct index *ix, const struct doc *doc, uint32_t i, st
                          const char *why)
 {
     const struct field *f = &ix->def->fields[i];
+    if (ix->hides_failures) return;
     ix->failures++;
     ix->error.len = ix->error_key.len = 0;
     buf_add_bytes(&ix->error_key, scope_remove(ix->def->scope, doc_key(doc)));

@@ -70,7 +70,9 @@ struct index {
     /* Counts the changes that can affect what matches. It begins at an arbitrary number, so that
      * the stamps of an index differ from those of one that it replaces. */
     uint32_t stamp;
-    struct arena scratch; /* of its filter */
+    struct stand_ins *stand_ins; /* stand_ins.h; NULL until there is one. */
+    bool hides_failures;         /* An invalid value is not counted, because it is not committed. */
+    struct arena scratch;        /* of its filter */
     /* Vectors that were made of JSON. A search holds two at a time, so they take turns. */
     struct arena vectors[2];
     uint32_t vectors_made;

@@ -2,6 +2,7 @@
 #include <math.h>
 #include <stdlib.h>
 
+#include "engines/search/index/stand_ins.h"
 #include "engines/search/question.h"
 #include "engines/search/vector/saved.h"
 #include "shard/base/limits.h"
@@ -505,7 +506,8 @@ bool answer_tags(struct engine_state *e, struct engine_answer *a, uint32_t budge
                                          : "Not a tag field");
         return false;
     }
-    if (!search_build(e, ix, slice_until(budget_us))) {
+    uint64_t until = slice_until(budget_us);
+    if (!search_build(e, ix, until) || !stand_ins_expire(ix, until)) {
         if (a->cancelled) answer_error(a->out, ERR_CANCELLED);
         return !a->cancelled;
     }

@@ -2,6 +2,7 @@
  * that have a history. Queries run on it as on any index, so their scores are those of that time too. */
 #include "engines/search/index/past.h"
 
+#include "engines/search/index/stand_ins.h"
 #include "engines/temporal/temporal.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/shard.h"
@@ -259,11 +260,10 @@ struct record *past_hash(struct engine_state *e, const struct index *live, const
     return c.hash;
 }
 
-const struct record *index_hash(const struct engine_host *host, const struct index *ix,
-                                const struct doc *doc)
+const struct record *index_hash(const struct index *ix, const struct doc *doc)
 {
     struct db_key key = db_key(ix->def->db, doc_key(doc));
-    if (ix->view == NULL) return engine_find(host, &key);
+    if (ix->view == NULL) return index_record(ix, &key);
     const struct copy *c = table_find(&ix->view->copies, key.hash, key.name, name_of, NULL);
     return c != NULL ? c->hash : NULL;
 }

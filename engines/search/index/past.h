@@ -14,8 +14,7 @@ struct record *past_hash(struct engine_state *e, const struct index *live, const
                          int64_t at_ms, struct buf *why);
 
 /* These return a document's record and the time by which expiry is judged, for a live index or a view. */
-const struct record *index_hash(const struct engine_host *host, const struct index *ix,
-                                const struct doc *doc);
+const struct record *index_hash(const struct index *ix, const struct doc *doc);
 int64_t index_time_ms(const struct engine_host *host, const struct index *ix);
 
 /* Has the history of the index's keys recorded, or no more. */

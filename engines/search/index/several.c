@@ -237,7 +237,7 @@ float field_distance(const union store *s, const struct doc *doc, struct bytes q
     const struct index *ix = s->owner;
     const struct field *f = &ix->def->fields[s - ix->stores];
     struct arena_mark mark = arena_mark(arena);
-    struct bytes one, all = document_field(f, index_hash(ix->host, ix, doc), arena);
+    struct bytes one, all = document_field(f, index_hash(ix, doc), arena);
     float least = NAN;
     while (document_next(f, &all, &one))
         least = fminf(least, vectors_distance(s->vectors, query, one));

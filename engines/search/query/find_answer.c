@@ -2,6 +2,7 @@
 #include <math.h>
 
 #include "engines/search/index/past.h"
+#include "engines/search/index/stand_ins.h"
 #include "engines/search/query/awaited.h"
 #include "engines/search/query/find.h"
 #include "engines/search/query/plan.h"
@@ -239,8 +240,7 @@ static struct bytes sort_value(struct finding *f, const struct doc *doc)
 {
     const struct labels *labels = index_labels(f->ix, f->sorting.field);
     if (labels != NULL) return labels_get(labels, doc->number);
-    struct bytes first,
-        all = document_field(f->sorting.field, index_hash(f->e->host, f->ix, doc), &f->w.arena);
+    struct bytes first, all = document_field(f->sorting.field, index_hash(f->ix, doc), &f->w.arena);
     (void)document_next(f->sorting.field, &all, &first);
     return first;
 }
@@ -298,7 +298,7 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
     f->total++;
     struct hit one = hit_of(f, doc, score, distance);
     if (unlikely(f->mode == FIND_FIELDS) && hits_want(&f->hits, &one))
-        one.fields = fields_of(&f->show, index_hash(f->e->host, f->ix, doc));
+        one.fields = fields_of(&f->show, index_hash(f->ix, doc));
     hits_add(&f->hits, &one);
     raise_bar(f);
 }
@@ -464,7 +464,7 @@ static void load_one(struct loading *l, const struct index *ix, struct bytes nam
         load_past(l, &key, out);
         return;
     }
-    const struct record *r = engine_find(l->e->host, &key);
+    const struct record *r = ix != NULL ? index_record(ix, &key) : engine_find(l->e->host, &key);
     if (r == NULL || record_expired(r, engine_now_ms(l->e->host))) return;
     if (ix != NULL ? !document_fits(ix->def, r) : !document_is_type(record_type(r))) return;
     const struct doc *doc = stamp != 0 && ix != NULL ? docs_find(&ix->docs, &key) : NULL;

@@ -1,4 +1,5 @@
 /* engines/search/query/lookup.c: one field of some documents, from the shards that have them. */
+#include "engines/search/index/stand_ins.h"
 #include "engines/search/query/similar.h"
 #include "shard/base/limits.h"
 #include "shard/types/hash.h"
@@ -88,7 +89,7 @@ static void write_next_value(const struct engine_state *e, struct lookup *l, con
 {
     struct bytes name = scope_add(ix->def->scope, read_bytes(&l->asked.rest), &l->arena);
     struct db_key key = db_key(l->asked.db, name);
-    const struct record *r = docs_find(&ix->docs, &key) ? engine_find(e->host, &key) : NULL;
+    const struct record *r = docs_find(&ix->docs, &key) ? index_record(ix, &key) : NULL;
     if (r == NULL || record_expired(r, engine_now_ms(e->host))) return;
     write_u32(out, l->next);
     struct bytes one,

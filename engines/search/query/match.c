@@ -391,7 +391,7 @@ static void look_path(struct match *m, const struct node *n, struct doc_window *
         for (uint64_t bits = w->bits[i]; bits != 0 && !m->too_costly; bits &= bits - 1) {
             uint32_t b = (uint32_t)__builtin_ctzll(bits);
             const struct doc *doc = docs_at(&m->ix->docs, w->base + i * 64 + b);
-            int has = document_has(index_hash(m->host, m->ix, doc), n->path, &m->arena);
+            int has = document_has(index_hash(m->ix, doc), n->path, &m->arena);
             if (has <= 0) w->bits[i] &= ~(UINT64_C(1) << b);
             m->too_costly = m->path_too_costly = has < 0;
             arena_rewind(&m->arena, mark);

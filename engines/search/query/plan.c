@@ -19,7 +19,7 @@ static size_t filter_bytes(const struct knn_filter *f)
 
 void knn_filter_init(struct knn_filter *f, const struct index *ix)
 {
-    *f = (struct knn_filter){.docs = ix->docs.end, .changes = ix->changes};
+    *f = (struct knn_filter){.docs = ix->docs.end, .changes = ix->changes + ix->stamp};
     f->only = mem_zalloc(MEM_EXEC, filter_bytes(f));
 }
 
@@ -45,7 +45,7 @@ bool plan_take_filter(struct plan *p, const union store *s, struct knn_filter *o
     const struct vectors *v = s->vectors;
     struct plan_filter *left = p != NULL ? &p->left[vectors_seat(v)] : NULL;
     if (left == NULL || left->graph_id != vectors_team_id(v) || left->filter.only == NULL ||
-        left->filter.changes != s->owner->changes)
+        left->filter.changes != s->owner->changes + s->owner->stamp)
         return false;
     *out = left->filter;
     *left = (struct plan_filter){0};

@@ -15,7 +15,7 @@ struct knn_filter {
     uint64_t *only; /* NULL: all. */
     uint32_t docs;
     uint64_t count;
-    uint64_t changes; /* The index's count of changes when the filter was begun. */
+    uint64_t changes; /* It differs if the index has changed since the filter was begun. */
 };
 void knn_filter_init(struct knn_filter *f, const struct index *ix);
 void knn_filter_free(struct knn_filter *f);

@@ -5,6 +5,7 @@
  * The shards stop reading at any other group (FLUSHALL, an index definition, a script over
  * several slots). When all have reached it, worker 0 pauses the shards and applies it to all of
  * them. */
+#include "node/dispatch/ask.h"
 #include "node/replication/group/replica.h"
 #include "shard/base/log.h"
 #include "shard/db/cold.h"
@@ -316,7 +317,11 @@ static bool apply_batch(struct flow_worker *fw, uint32_t flow)
     if (count == 0) return false;
     shard_tx_begin(s, 0, 0);
     for (uint32_t i = 0; i < count; i++) {
+        bool is_transaction =
+            groups[i].first.bytes < groups[i].bytes && r->block->type == FLOW_RECORDS;
+        if (is_transaction) ask_replay_begins(UINT64_C(1) << s->index);
         if (groups[i].shards >> s->index & 1) apply_group(fw, flow, &groups[i]);
+        if (is_transaction) ask_replay_ends(UINT64_C(1) << s->index);
         pass_group(fw, flow, &groups[i]);
     }
     shard_tx_end(s);
@@ -375,7 +380,9 @@ static bool may_apply(struct flow_worker *fw)
         return false;
     }
     bool may = sched_is_empty(&s->sched) && !db_is_behind(s->ks) &&
-               (s->journal == NULL || !journal_behind(s->journal));
+               (s->journal == NULL || !journal_behind(s->journal)) &&
+               (flow_replica.stage == REPLICA_DRAINS ||
+                !ask_holds_replay(flows.orders.mode != TOPO_ASYNC));
     if (!may) flow__retry(fw);
     return may;
 }
@@ -483,7 +490,9 @@ void flow__apply_paused(struct worker *w)
             whole = groups[__builtin_ctzll(left)].txid == groups[i].txid;
         awaited |= groups[i].flows;
         if (!whole) continue;
+        ask_replay_begins(shards_all());
         on_all_shards(w, apply_parts, groups[i].flows);
+        ask_replay_ends(shards_all());
         standing &= ~groups[i].flows;
     }
     /* In a cluster, cross-shard transactions run one at a time, so all flows have them in the

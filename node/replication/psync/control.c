@@ -3,6 +3,7 @@
 #include "node/replication/psync/control.h"
 
 #include "node/config/config.h"
+#include "node/dispatch/ask.h"
 #include "node/dispatch/dispatch.h"
 #include "node/persistence/saving.h"
 #include "node/replication/options.h"
@@ -84,7 +85,7 @@ static void work_on_all(struct worker *w)
     assert(w->index == 0 && workers_are_paused());
     if (is_backlog_unused()) free_backlog();
     failover_step();
-    enum job_result result = run_job(w);
+    enum job_result result = follow_has_job() && ask_holds_replay(false) ? JOB_SOON : run_job(w);
     cross_serve(&w->cross);
     cross_leave_all(w);
     if (result == JOB_DONE) follow_notify();

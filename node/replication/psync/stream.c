@@ -3,6 +3,7 @@
  * them in slices, in the primary's order, and adds their bytes to this node's backlog. */
 #include "node/admin/pause.h"
 #include "node/config/config.h"
+#include "node/dispatch/ask.h"
 #include "node/persistence/import/import.h"
 #include "node/replication/psync/apply.h"
 #include "node/replication/psync/translate.h"
@@ -124,8 +125,13 @@ static enum rc run_step(struct worker *w, const struct step *s)
     assert(s->kind != (w->cross.in_tx ? STEP_MULTI : STEP_EXEC));
     if (s->kind == STEP_REQUEST) return apply_request(w, &s->rq, s->now_ms);
     if (s->kind == STEP_RECORD) return apply_encoded_record(w, record_of(s));
-    if (s->kind == STEP_MULTI) cross_tx_begin(&w->cross, node_txid(w));
-    if (s->kind == STEP_EXEC) cross_tx_end(&w->cross);
+    if (s->kind == STEP_MULTI) {
+        ask_replay_begins(shards_all());
+        cross_tx_begin(&w->cross, node_txid(w));
+    } else if (s->kind == STEP_EXEC) {
+        cross_tx_end(&w->cross);
+        ask_replay_ends(shards_all());
+    }
     return RC_OK;
 }
 

@@ -1,0 +1,37 @@
+/* engines/search/index/stand_ins.h: versions of documents that an index shows although the keyspace
+ * does not hold them. There are two kinds: a hash without the fields that have expired but are not
+ * deleted yet, as on a replica; and a TXN's uncommitted version, for one query of that TXN. All
+ * functions run on the thread that holds the shard. */
+#ifndef MOON_SEARCH_INDEX_STAND_INS_H
+#define MOON_SEARCH_INDEX_STAND_INS_H
+
+#include "engines/search/index/index.h"
+#include "shard/engine.h"
+
+/* Returns the stand-in of a key, or else `stored`. NULL means that the key counts as absent. */
+const struct record *stand_ins_choose(const struct index *ix, const struct db_key *key,
+                                      const struct record *stored);
+/* Returns the version of a key that a live index has indexed, or NULL. */
+static inline const struct record *index_record(const struct index *ix, const struct db_key *key)
+{
+    const struct record *stored = engine_find(ix->host, key);
+    return likely(ix->stand_ins == NULL) ? stored : stand_ins_choose(ix, key, stored);
+}
+/* Frees a part of them. Returns true if there is more. */
+bool stand_ins_free_some(struct index *ix);
+
+/* ---- Expired fields */
+
+/* Call the first before a key is indexed anew, and the second afterwards if it has timed fields. */
+void stand_ins_forget(struct index *ix, const struct db_key *key);
+void stand_ins_watch(struct index *ix, const struct db_key *key, const struct record *r);
+/* Takes the expired fields out of the index until that time. Returns true if none is left. */
+bool stand_ins_expire(struct index *ix, uint64_t until);
+
+/* ---- Uncommitted versions. The shard must stay held until they are withdrawn. */
+
+/* Makes the index show `r` for the key, or nothing if that is NULL. Both are borrowed. */
+void stand_ins_show(struct index *ix, const struct db_key *key, const struct record *r);
+void stand_ins_withdraw(struct index *ix);
+
+#endif
