@@ -196,7 +196,8 @@ def test_slots_whose_only_copy_is_lost_are_named_with_the_next_step(mode):
             assert f"CLUSTER FAILOVER TAKEOVER on 127.0.0.1:{survivor.port}" in done.stdout, done
         moonctl(survivor, "cluster", "set", "--yes", "--replace-after", "2s")
         if mode == "sync":  # acknowledged writes are given up only by an operator
-            assert not any("take over" in row["step"] for row in table(survivor, "AGENT", "PLAN"))
+            soon(lambda: not table(survivor, "AGENT", "PLAN"))
+            assert "unserved" in problems(survivor)
             survivor.call("CLUSTER", "FAILOVER", "TAKEOVER")
         cluster.wait_ok()
         declare(survivor)
