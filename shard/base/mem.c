@@ -18,6 +18,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <unistd.h>
 #ifndef MOON_SANITIZE
 #include <jemalloc/jemalloc.h>
@@ -63,8 +64,9 @@ static void *heap_zalloc(size_t bytes)
 {
     return calloc(1, bytes);
 }
-static void *heap_resize(void *p, size_t bytes)
+static void *heap_resize(void *p, size_t old_bytes, size_t bytes)
 {
+    (void)old_bytes;
     return realloc(p, bytes);
 }
 /* A size given back must be of the class that was taken: else the counters and, in normal builds,
@@ -148,9 +150,23 @@ static void *heap_zalloc(size_t bytes)
 {
     return calloc(1, bytes);
 }
-static void *heap_resize(void *p, size_t bytes)
+#define COPY_PIECE_BYTES ((size_t)1 << 20)
+/* A huge block that has to move gives its pages back as they are copied. Otherwise it would be resident twice. */
+static void *heap_resize(void *p, size_t old_bytes, size_t bytes)
 {
-    return rallocx(p, bytes, 0);
+    if (old_bytes < 2 * COPY_PIECE_BYTES || bytes < old_bytes) return rallocx(p, bytes, 0);
+    if (xallocx(p, bytes, 0, 0) >= bytes) return p;
+    uint8_t *to = malloc(bytes), *from = p;
+    if (to == NULL) return NULL;
+    size_t done = (0 - (uintptr_t)p) % COPY_PIECE_BYTES;
+    memcpy(to, from, done);
+    for (; old_bytes - done >= COPY_PIECE_BYTES; done += COPY_PIECE_BYTES) {
+        memcpy(to + done, from + done, COPY_PIECE_BYTES);
+        (void)madvise(from + done, COPY_PIECE_BYTES, MADV_DONTNEED);
+    }
+    memcpy(to + done, from + done, old_bytes - done);
+    sdallocx(p, old_bytes, 0);
+    return to;
 }
 static void heap_free(void *p, size_t bytes)
 {
@@ -478,7 +494,7 @@ static USES_THREAD_COUNTERS void *resize_raw(enum mem_tag tag, void *p, size_t o
 #else
     if (old_class == new_class) return p;
 #endif
-    void *moved = heap_resize(p, new_bytes + (new_bytes == 0));
+    void *moved = heap_resize(p, old_class, new_bytes + (new_bytes == 0));
     if (unlikely(moved == NULL)) return NULL;
     mem__count(tag, (int64_t)new_class - (int64_t)old_class);
     return moved;
