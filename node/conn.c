@@ -292,10 +292,11 @@ static bool is_blocked(const struct conn *c)
 }
 
 /* True if c's socket is still read although c waits. A client in a blocking command may write
- * much before it reads, or plan to unblock itself from another connection. */
+ * much before it reads, or plan to unblock itself from another connection. One whose replies
+ * exceed the work budget may read them only when it has written its whole pipeline. */
 static bool is_read_on(const struct conn *c)
 {
-    return unlikely(c->flags & CONN_WAIT_KEYS) && !conn__memory_is_short(c);
+    return unlikely(c->flags & (CONN_WAIT_KEYS | CONN_WAIT_OUTPUT)) && !conn__memory_is_short(c);
 }
 
 /* Pauses reading if much input is waiting. A single larger request is read to its end, since
@@ -1090,7 +1091,7 @@ void conn__cron(struct conn *c, int64_t now_ms)
         return;
     }
     if (unlikely(c->flags & CONN_WAIT_OUTPUT) && c->due == 0) try_again(c);
-    if (unlikely(c->flags & CONN_WAIT_KEYS)) conn__throttle(c);
+    if (unlikely(c->flags & (CONN_WAIT_KEYS | CONN_WAIT_OUTPUT))) conn__throttle(c);
     if ((c->flags & CONN_SENDING) && config.client_write_timeout_ms != 0 &&
         idle_ms > (int64_t)config.client_write_timeout_ms &&
         conn_output_bytes(c) > OUT_PAUSE_BYTES && conn__memory_is_short(c)) {

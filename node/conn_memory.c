@@ -1,8 +1,11 @@
-/* Bounds the memory of all connections together, checked by each worker. Clients write whole
- * pipelines before they read, so unread replies are kept, as in Redis, up to a quarter of the
- * process's memory. Beyond that, a client with much unread output is paused until others have
- * read theirs, or is closed after client-write-timeout-ms. The same happens to a workspace's
- * client as soon as its unread output exceeds the workspace's part of the work budget. */
+/* Bounds the memory of all connections together, checked by each worker. Unread replies count
+ * toward the work budget, and a client whose replies exceed it is paused until it reads.
+ *
+ * Many clients write a whole pipeline before they read, and some never read the replies to their
+ * writes. So a client outside a workspace is paused only after a read, and its socket is still
+ * read meanwhile (conn.c). All connections together may take a quarter of the process's memory.
+ * Beyond that, or beyond a workspace's part of the budget, a client with much unread output is
+ * neither served nor read, and is closed after client-write-timeout-ms. */
 #include "node/conn_memory.h"
 
 #include <stdio.h>
@@ -95,10 +98,19 @@ bool conn__memory_is_short(const struct conn *c)
            mem_live_bytes(MEM_CONN) > process_memory_bytes(now_ms) / CONNS_SHARE;
 }
 
+static bool has_just_read(const struct conn *c)
+{
+    return c->last_spec != NULL && (c->last_spec->flags & CMD_READONLY) && !(c->flags & CONN_PEER);
+}
+
 bool conn__look_at_memory(struct conn *c)
 {
-    if (c->unread.tenant != 0 && conn_output_bytes(c) > c->unread.held)
-        c->is_over_budget = !work_memory_keep(&c->unread, conn_output_bytes(c));
+    bool counts = c->unread.tenant != 0 || has_just_read(c);
+    if (counts && conn_output_bytes(c) > c->unread.held) {
+        bool fits = work_memory_keep(&c->unread, conn_output_bytes(c));
+        c->is_over_budget = !fits && c->unread.tenant != 0;
+        if (!fits) return false;
+    }
     if (conn__memory_is_short(c)) return false;
     c->output_fits = conn_output_bytes(c) + OUT_PAUSE_BYTES;
     return true;

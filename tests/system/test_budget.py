@@ -71,13 +71,19 @@ def test_a_script_that_has_written_keeps_what_it_took():
         assert len(c.call("EVAL", "return redis.call('LPOP', KEYS[1], 40000)", 1, "q")) == 40000
 
 
-def test_unread_replies_evict_nothing(full):
+def test_unread_replies_stay_within_the_budget_and_evict_nothing(full):
+    """The client writes far more than the sockets hold before it reads."""
     with full.client() as c, full.client() as lazy:
-        before = figures(c)["evicted_keys"]
+        before = figures(c)
         lazy.send(encode(["HGET", "doc", "body"]) * 60)
-        until(lambda: figures(c)["used_memory_clients"] > 20 << 20)
+        until(lambda: figures(c)["work_memory_refusals"] > before["work_memory_refusals"])
+        assert figures(c)["used_memory_clients"] < 20 << 20
+        assert figures(c)["work_memory_held"] > 1 << 20
+        lazy.send(encode(["EXISTS", "x" * 100_000]) * 200)
         assert all(len(lazy.read_raw()) > 1000000 for _ in range(60))
-        assert figures(c)["evicted_keys"] == before
+        assert lazy.read_bytes(800) == b":0\r\n" * 200
+        assert figures(c)["evicted_keys"] == before["evicted_keys"]
+        until(lambda: figures(c)["work_memory_held"] == 0)
 
 
 def test_transactions_and_cursors_share_the_budget():
