@@ -25,6 +25,12 @@ struct workspace_definition {
     int64_t quota[QUOTAS]; /* 0: none */
 };
 
+/* Counts round trips in windows of time (node/workspace/share.c). */
+struct trip_meter {
+    _Atomic uint64_t window;
+    _Atomic uint32_t now, before;
+};
+
 struct workspace_totals { /* shared by all shards of the node */
     struct scope scope;
     uint32_t references;
@@ -34,6 +40,8 @@ struct workspace_totals { /* shared by all shards of the node */
     _Atomic int64_t connections;
     _Atomic uint64_t
         paid_until_ns; /* its slow commands have used its share of the time up to then */
+    _Atomic uint64_t free_until_ns; /* its holds have used their free allowance up to then */
+    struct trip_meter trips;
     /* A flush in slices: how many have begun, whether one runs, whether a shard wants another slice. */
     _Atomic uint32_t flushes;
     _Atomic bool flushing, flush_has_more;
@@ -58,7 +66,8 @@ struct workspace { /* on one shard */
     uint32_t empty_s; /* not active and without keys for so long */
     uint64_t purge_cursor;
     uint64_t pass; /* of the event loop, in which it ran so many commands */
-    uint32_t iteration_commands;
+    uint32_t iteration_commands, unmetered_trips;
+    uint64_t turn_ticks, metered_ns; /* when that turn began; when its trips were last added up */
     struct flush_position {
         uint32_t flush, db; /* of totals->flushes */
         uint64_t cursor;

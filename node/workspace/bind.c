@@ -44,6 +44,7 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
     b->is_counted = ws != NULL;
     if (ws != NULL) ws->totals->connections++;
     b->scope = scope_copy(scope);
+    b->traffic = workspace__traffic(c);
     c->unread = work_memory_for(scope);
     c->session.access |= ACCESS_SCOPED;
     static pthread_once_t once = PTHREAD_ONCE_INIT;

@@ -4,6 +4,7 @@
 #include "node/workspace/workspace_priv.h"
 #include "shard/exec/evict.h"
 #include "shard/exec/job.h"
+#include "shard/exec/links.h"
 #include "shard/types/cold.h"
 
 /* A value takes more memory than its arguments, so a full workspace may exceed its quota by this
@@ -74,6 +75,19 @@ static void look_at_keys(struct exec *x, uint32_t *at, struct workspace_usage *g
     }
 }
 
+/* Counts the keys that a setting creates together with a missing first key, such as the
+ * destinations of ts-compaction-policy. */
+static int64_t companions_of(struct exec *x)
+{
+    struct bytes *names;
+    uint32_t count = links_companions != NULL && (x->spec->flags & CMD_LINKED)
+                         ? links_companions(x->spec, x->argv[1], x->scratch, &names)
+                         : 0;
+    if (count == 0) return 0;
+    struct db_key key = exec_key(x, x->argv[1]);
+    return exec_peek(x, &key) == NULL ? count : 0;
+}
+
 /* Returns the zero padding that SETRANGE or SETBIT would add, which may be far larger than the
  * arguments. */
 static int64_t padding_of(struct exec *x)
@@ -140,9 +154,13 @@ static bool fits(struct exec *x, const struct workspace **debtor_out)
         growth.keys > 0 ? workspace_find(x->shard, scope_of(x->argv[at[0]])) : NULL;
     for (uint32_t i = 1; i < x->argc; i++)
         growth.bytes += (int64_t)x->argv[i].len;
-    if (ws == NULL || workspace_exceeded(ws, growth) == QUOTAS)
-        return true; /* The write fits even if all its keys are new. */
+    if (ws == NULL) return true;
+    int64_t companions = companions_of(x);
+    growth.keys += companions;
+    /* Most writes fit even if all their keys are new. */
+    if (workspace_exceeded(ws, growth) == QUOTAS) return true;
     look_at_keys(x, at, &growth);
+    growth.keys += companions;
     if (workspace_exceeded(ws, growth) != QUOTAS && may_pay_later(x, ws, growth)) {
         *debtor_out = ws;
         return true;

@@ -5,6 +5,7 @@
 
 static const struct directive rows[] = {
     U32("workspace-time-share", workspace__time_share, "20", 1, 100, LIVE),
+    BOOL("workspace-protect-latency", workspace__protects_latency, "yes", LIVE),
 };
 
 CONFIG_SUBJECT(workspaces);

@@ -1,12 +1,19 @@
 /* Limits a workspace's share of CPU time while another workspace is active too. A workspace that
  * is alone may use all of it.
  *
- * A slow command is charged by the shard that ran it, and the workspace's next requests wait
- * until its share has paid that off. For fast commands, a worker runs only ITERATION_COMMANDS per
- * workspace and loop iteration. Waiting connections queue on their worker. */
+ * Fast commands take turns: a worker runs a workspace's commands for only TURN_NS per loop
+ * iteration, and its background tasks for one slice.
+ *
+ * A slow command or a large transfer cannot be interrupted; it is a hold. Each hold is charged, and
+ * the workspace's next requests wait until it is paid off. The price is the higher of two: the
+ * time at which the workspace's share has earned it, and the time in which the neighbours make
+ * TRIPS_PER_DELAY round trips for each one that the hold has probably delayed. The second keeps
+ * holds out of the neighbours' 99th percentile. Waiting connections queue on their worker. */
 #include "node/admin/slowlog.h"
 #include "node/dispatch/dispatch.h"
 #include "node/workspace/workspace_priv.h"
+#include "shard/base/limits.h"
+#include "shard/rt/brief.h"
 
 #define MS_NS UINT64_C(1000000)
 #define SLOW_NS 100000u /* A faster command is not charged. */
@@ -15,10 +22,24 @@
 /* A workspace counts as active for this long after its last request. */
 #define ACTIVE_NS (1000 * MS_NS)
 #define ITERATION_COMMANDS 96u
+#define TURN_NS 30000u
 /* Limits the pending input of the connections that one loop iteration resumes. */
 #define ITERATION_BYTES (8u << 10)
 
+#define TRIPS_PER_DELAY 200.0
+#define PAUSE_NS_MAX (120 * MS_NS) /* for each delayed round trip */
+/* Holds that take less than this part of the time cause no pause. FREE_BURST_NS can be saved up. */
+#define FREE_ONE_IN 200u
+#define FREE_BURST_NS (2 * MS_NS)
+#define WINDOW_NS (128 * MS_NS)
+/* A connection holds its thread if it moves so many bytes between two requests. */
+#define TRANSFER_BYTES_MIN (128u << 10)
+#define TRANSFER_BYTES_PER_NS 2u
+/* A transfer is as many holds as it has parts of this size. */
+#define TRANSFER_PART_BYTES (1u << 20)
+
 uint32_t workspace__time_share;
+bool workspace__protects_latency;
 
 /* The last two workspaces that sent a request, with times accurate to 10 ms. The pointers are
  * only compared. */
@@ -35,6 +56,8 @@ static void note_request(const struct workspace_totals *totals, uint64_t now_ns)
     if (recent[i].at_ns + 10 * MS_NS > now_ns) return;
     recent[i].who = totals;
     recent[i].at_ns = now_ns;
+    if (recent[!i].who != NULL && workspace__time_share < 100)
+        reactors_keep_brief(recent[!i].at_ns + ACTIVE_NS);
 }
 
 static bool has_neighbour(const struct workspace_totals *totals, uint64_t at_ns)
@@ -45,7 +68,93 @@ static bool has_neighbour(const struct workspace_totals *totals, uint64_t at_ns)
     return false;
 }
 
-/* ---- Charging a workspace for time, on the shard that ran the command */
+/* ---- The rate of round trips. A pipeline counts once per turn. Threads may race, and lose a few. */
+
+static struct trip_meter all_trips;
+
+static void meter_add(struct trip_meter *m, uint64_t now_ns, uint32_t trips)
+{
+    uint64_t window = now_ns / WINDOW_NS, last = m->window;
+    if (window > last && atomic_compare_exchange_strong(&m->window, &last, window)) {
+        uint32_t counted = atomic_exchange(&m->now, 0);
+        m->before = window == last + 1 ? counted : 0;
+    }
+    m->now += trips;
+}
+
+/* Returns the round trips per nanosecond during the last WINDOW_NS. */
+static double meter_rate(const struct trip_meter *m, uint64_t now_ns)
+{
+    uint64_t window = now_ns / WINDOW_NS, last = m->window;
+    double rest = 1 - (double)(now_ns % WINDOW_NS) / WINDOW_NS;
+    if (window > last + 1) return 0;
+    return (window > last ? m->now * rest : m->now + m->before * rest) / WINDOW_NS;
+}
+
+static void count_trip(struct workspace *ws, uint64_t now_ns)
+{
+    if (++ws->unmetered_trips < 64 && now_ns < ws->metered_ns + 5 * MS_NS) return;
+    meter_add(&ws->totals->trips, now_ns, ws->unmetered_trips);
+    meter_add(&all_trips, now_ns, ws->unmetered_trips);
+    ws->unmetered_trips = 0;
+    ws->metered_ns = now_ns;
+}
+
+/* ---- Charging a workspace for its holds */
+
+struct hold_time {
+    uint64_t begin_ns, end_ns, cpu_ns;
+    double parts; /* A waiting client is delayed at most once by each part. */
+};
+
+/* Moves *until_ns on by cost_ns, from begin_ns at the earliest to most_ns at the latest. */
+static uint64_t add_debt(_Atomic uint64_t *until_ns, uint64_t begin_ns, uint64_t cost_ns,
+                         uint64_t most_ns)
+{
+    uint64_t was_ns = *until_ns, next_ns;
+    do {
+        next_ns = (was_ns > begin_ns ? was_ns : begin_ns) + cost_ns;
+        if (next_ns > most_ns) next_ns = most_ns;
+    } while (!atomic_compare_exchange_weak(until_ns, &was_ns, next_ns));
+    return next_ns;
+}
+
+static uint64_t pause_after(struct workspace_totals *totals, struct hold_time h)
+{
+    const uint64_t burst_ns = FREE_BURST_NS * FREE_ONE_IN;
+    if (!workspace__protects_latency ||
+        add_debt(&totals->free_until_ns, h.end_ns, h.cpu_ns * FREE_ONE_IN,
+                 h.end_ns + 2 * burst_ns) <= h.end_ns + burst_ns)
+        return 0;
+    double rate = meter_rate(&all_trips, h.begin_ns) - meter_rate(&totals->trips, h.begin_ns);
+    if (rate <= 0) return 0;
+    double delayed = rate * (double)h.cpu_ns, each_ns = TRIPS_PER_DELAY / rate;
+    return (uint64_t)((delayed < h.parts ? delayed : h.parts) *
+                      (each_ns < PAUSE_NS_MAX ? each_ns : PAUSE_NS_MAX));
+}
+
+static void charge_hold(const struct shard *s, const struct workspace *ws, struct hold_time h)
+{
+    if (!has_neighbour(ws->totals, h.begin_ns)) return;
+    uint64_t share_ns = h.cpu_ns * 100 / workspace__time_share / (ws->def.spread ? s->count : 1);
+    uint64_t pause_ns = pause_after(ws->totals, h);
+    if (pause_ns > 0) pause_ns += h.end_ns - h.begin_ns;
+    (void)add_debt(&ws->totals->paid_until_ns, h.begin_ns,
+                   share_ns > pause_ns ? share_ns : pause_ns, h.end_ns + DEBT_NS_MAX);
+}
+
+/* Charges what c has received and been answered since its last request, if that was much. */
+static void charge_transfer(struct conn *c, const struct workspace *ws, uint64_t now_ns)
+{
+    struct binding *b = workspace__binding(c);
+    uint64_t traffic = workspace__traffic(c), bytes = traffic - b->traffic;
+    bool is_large = traffic > b->traffic && bytes >= TRANSFER_BYTES_MIN;
+    b->traffic = traffic;
+    if (unlikely(is_large))
+        charge_hold(&c->worker->shard, ws,
+                    (struct hold_time){now_ns, now_ns, bytes / TRANSFER_BYTES_PER_NS,
+                                       1 + (double)bytes / TRANSFER_PART_BYTES});
+}
 
 static struct bytes scope_of_request(struct shard *s, const struct request *rq)
 {
@@ -73,19 +182,14 @@ static uint64_t cpu_within(uint64_t ns)
     return used_ns < ns ? used_ns : ns;
 }
 
+/* It runs on the shard that ran the command. */
 static void charge(struct shard *s, const struct request *rq, uint64_t ns)
 {
     if (ns < SLOW_NS) return;
     uint64_t cpu_ns = cpu_within(ns), now_ns = clock_mono_ns(s->reactor.clock);
     const struct workspace *ws =
         rq->access & ACCESS_SCOPED ? workspace_find(s, scope_of_request(s, rq)) : NULL;
-    if (ws == NULL || !has_neighbour(ws->totals, now_ns - ns)) return;
-    uint64_t cost_ns = cpu_ns * 100 / workspace__time_share / (ws->def.spread ? s->count : 1);
-    uint64_t until_ns = ws->totals->paid_until_ns, next_ns;
-    do {
-        next_ns = (until_ns > now_ns - ns ? until_ns : now_ns - ns) + cost_ns;
-        if (next_ns > now_ns + DEBT_NS_MAX) next_ns = now_ns + DEBT_NS_MAX;
-    } while (!atomic_compare_exchange_weak(&ws->totals->paid_until_ns, &until_ns, next_ns));
+    if (ws != NULL) charge_hold(s, ws, (struct hold_time){now_ns - ns, now_ns, cpu_ns, 1});
 }
 
 void workspace__begin_charging(void)
@@ -100,18 +204,33 @@ static bool is_in_debt(const struct workspace *ws, uint64_t now_ns)
     return ws->totals->paid_until_ns > now_ns + CREDIT_NS;
 }
 
+static bool is_within_turn(const struct shard *s, struct workspace *ws)
+{
+    if (ws->pass != s->reactor.turns) {
+        ws->pass = s->reactor.turns;
+        ws->iteration_commands = 0;
+        ws->turn_ticks = s->ticks;
+    }
+    return ++ws->iteration_commands == 1 || !has_neighbour(ws->totals, s->reactor.mono_ns) ||
+           (ws->iteration_commands <= ITERATION_COMMANDS &&
+            clock_ticks_to_ns(s->ticks - ws->turn_ticks) < TURN_NS);
+}
+
 bool workspace__has_turn(struct conn *c, struct workspace *ws)
 {
     struct worker *w = c->worker;
     struct reactor *r = &w->shard.reactor;
-    note_request(ws->totals, r->mono_ns);
-    if (ws->pass != r->turns) ws->iteration_commands = 0;
-    ws->pass = r->turns;
-    if (!is_in_debt(ws, r->mono_ns) &&
-        (++ws->iteration_commands <= ITERATION_COMMANDS || !has_neighbour(ws->totals, r->mono_ns)))
-        return true;
-    struct workspace_worker *own = part_state(w, workspace);
     struct binding *b = workspace__binding(c);
+    note_request(ws->totals, r->mono_ns);
+    /* A request that has arrived is charged before it runs, but waits only for older debts. */
+    bool has_turn = !is_in_debt(ws, r->mono_ns) && is_within_turn(&w->shard, ws);
+    if (has_turn) {
+        charge_transfer(c, ws, r->mono_ns);
+        if (b->pass != r->turns) count_trip(ws, r->mono_ns);
+        b->pass = r->turns;
+        return true;
+    }
+    struct workspace_worker *own = part_state(w, workspace);
     workspace__come_again(c);
     if (!b->waits_for_turn) buf_add(&own->waiting, &c, sizeof(struct conn *));
     b->waits_for_turn = true;
@@ -147,6 +266,8 @@ bool workspace__give_turns(struct task *t, uint32_t budget_us)
         bytes += conn_input(c).len;
         c->active_ms = reactor_now_ms(r);
         workspace__binding(c)->waits_for_turn = false;
+        /* What is parsed beyond the turn would only be parsed again. */
+        c->iteration_commands = ITERATION_CONN_COMMANDS_MAX - ITERATION_COMMANDS - 1;
         conn_unblock(c, CONN_WAIT_ORDER);
     }
     own->waiting.len = kept * sizeof(struct conn *);

@@ -13,13 +13,20 @@ struct binding { /* The state of a bound connection. */
     /* The conn.commands last charged to the OPS quota, so that a stalled request is charged
      * once. */
     uint64_t charged;
-    uint64_t flush; /* conn.commands of the flush that this connection runs in slices, or 0. */
-    bool waits;     /* The connection waits for a flush to end. */
+    uint64_t flush;   /* conn.commands of the flush that this connection runs in slices, or 0. */
+    uint64_t pass;    /* The loop iteration of its last request. */
+    uint64_t traffic; /* Its bytes in and out at its last request. */
+    bool waits;       /* The connection waits for a flush to end. */
     bool waits_for_turn, is_counted;
 };
 static inline struct binding *workspace__binding(const struct conn *c)
 {
     return c->part[CONN_PART(workspace)];
+}
+
+static inline uint64_t workspace__traffic(const struct conn *c)
+{
+    return c->in_bytes + c->out_begin + c->out.len;
 }
 
 /* The scope of the connection whose request this worker is running, for commands without keys. */
@@ -38,7 +45,8 @@ struct workspace_worker {
 };
 
 /* ---- Limiting each workspace's share of a worker's time (share.c) */
-extern uint32_t workspace__time_share; /* The workspace-time-share setting, in percent. */
+extern uint32_t workspace__time_share;   /* The workspace-time-share setting, in percent. */
+extern bool workspace__protects_latency; /* The workspace-protect-latency setting. */
 void workspace__begin_charging(void);
 /* Returns false if c must wait for its turn. Its request is then parsed again later. */
 bool workspace__has_turn(struct conn *c, struct workspace *ws);

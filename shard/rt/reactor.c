@@ -20,6 +20,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/limits.h"
+#include "shard/rt/brief.h"
 
 #define ITERATION_CPU_EVERY 64
 #define LONG_TURN_NS 1000000u
@@ -185,12 +186,20 @@ static uint32_t sleep_turn(struct reactor *r)
     return count;
 }
 
+static _Atomic uint64_t brief_until_ns;
+
+void reactors_keep_brief(uint64_t until_ns)
+{
+    brief_until_ns = until_ns;
+}
+
 static void work(struct reactor *r)
 {
     r->handler.pass(r->handler.ctx);
     timer_advance(r->timers, reactor_mono_ms(r));
     r->tasks_ran = r->tasks.count > 0;
-    (void)task_run(&r->tasks, TASKS_TOTAL_US);
+    if (r->tasks_ran)
+        (void)task_run(&r->tasks, r->mono_ns < brief_until_ns ? TASK_SLICE_US : TASKS_TOTAL_US);
 }
 
 static void measured_work(struct reactor *r)
