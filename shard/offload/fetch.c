@@ -186,14 +186,17 @@ static struct tier_fetch *fetch_of(struct tier *t, const struct db_key *key)
     return f;
 }
 
+/* The caller may be in the middle of a script that has last used another shard's allocator. */
 void tier_pin(struct tier *t, const struct db_key *key, struct tier_pin *p)
 {
+    struct slab *own = slab_use(t->shard->slab);
     struct tier_fetch *f = p->fetch = fetch_of(t, key);
     if (f->waiting == NULL) aim_at(f, db_peek(t->shard->ks, &f->key));
     f->pins++;
     p->next = f->waiting;
     f->waiting = p;
     start_reads(&t->fetches);
+    (void)slab_use(own);
 }
 
 /* With no memory to spare, a value that was only read is dropped again: its bytes are still on disk. So reads cannot push
@@ -247,11 +250,9 @@ bool fetch__in_background(struct db_tier *plug, const struct db_key *key)
     if (f != NULL) f->is_wanted = true;
     if (r == NULL || !record_is_cold(r)) return true;
     if (f != NULL && f->waiting != NULL) return false;
-    struct slab *own = slab_use(t->shard->slab);
     struct tier_pin *p = mem_alloc(MEM_EXEC, sizeof *p);
     p->ready = linger;
     tier_pin(t, key, p);
-    (void)slab_use(own);
     reactor_wake(&t->shard->reactor);
     return false;
 }

@@ -30,7 +30,8 @@ void saving__add(struct db_tier *plug, uint8_t db, uint16_t slot, const struct r
     struct tier *t = tier__of(plug);
     struct slab *own = slab_use(t->shard->slab);
     struct unsaved *u = mem_alloc(MEM_JOURNAL, sizeof *u), **list = list_for(&t->saving, r);
-    *u = (struct unsaved){.next = *list, .stub = stub_clone(r), .slot = slot, .db = db};
+    struct record *stub = list == &t->saving.large ? stub_clone(r) : stub_clone_in_place(r);
+    *u = (struct unsaved){.next = *list, .stub = stub, .slot = slot, .db = db};
     *list = u;
     plug->unsaved++;
     /* A buffer of the snapshot, not data: it must not push values out. */

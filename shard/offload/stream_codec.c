@@ -195,7 +195,9 @@ bool stream_decoder_add(struct stream_decoder *d, struct stream *s, struct bytes
         return stream_try_add_node(s, &(struct stream_node){id_at(h.n), (uint32_t)h.n[2],
                                                             (uint32_t)h.n[3], text}) == RC_OK;
     case GROUP:
-        d->group = stream_group_try_new(s, text, id_at(h.n), (int64_t)h.n[2]);
+        d->group = stream_group_try_new(s, text, id_at(h.n), 0);
+        /* The constructor would cap this at the entries added, which come with the counters. */
+        if (d->group != NULL) d->group->read = (int64_t)h.n[2];
         return d->group != NULL;
     case CONSUMER:
         return add_consumer(s, d->group, h.n, text);

@@ -68,13 +68,19 @@ struct record *stub_new(const struct record *like, const struct extent *chunks, 
     return stub_at(like, (struct record_out){.ptr = list, .cap = (uint32_t)bytes});
 }
 
+struct record *stub_clone_in_place(const struct record *stub)
+{
+    assert(stub_chunks(stub) == 1);
+    struct extent at = stub_chunk(stub, 0);
+    extent_retain(at);
+    return stub_at(stub, extent_place(at));
+}
+
 struct record *stub_clone(const struct record *stub)
 {
     struct chunk_list *list = list_of(stub);
-    if (list != NULL)
-        list->stubs++;
-    else
-        extent_retain(stub_chunk(stub, 0));
+    if (list == NULL) return stub_clone_in_place(stub);
+    list->stubs++;
     return stub_at(stub, *record_out(stub));
 }
 

@@ -9,6 +9,9 @@
 /* Both make a stub beside the keyspace, which stub_free() frees. The first takes over the references to the extents. */
 struct record *stub_new(const struct record *like, const struct extent *chunks, uint32_t count);
 struct record *stub_clone(const struct record *stub);
+/* Clones a stub of one chunk, without its stand-in. Unlike stub_clone(), the clone never shares a
+ * list of chunks, so it keeps naming the same extent when compaction moves the original. */
+struct record *stub_clone_in_place(const struct record *stub);
 void stub_free(struct record *stub);
 
 uint32_t stub_chunks(const struct record *stub);

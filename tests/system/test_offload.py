@@ -3,6 +3,8 @@ import os
 import pathlib
 import random
 import resource
+import select
+import socket
 import struct
 
 import pytest
@@ -136,6 +138,45 @@ def test_a_script_waits_for_undeclared_keys_until_it_has_written(c):
     assert (c.call("GET", "runs"), count(c, "blocking_loads")) == (b"1", blocking + 1)
     assert c.call("EVAL", total, 0, 20, 99) == 90_000  # more keys than restarts
     assert count(c, "blocking_loads") == blocking + 1 + 80 - 64
+
+
+def test_a_script_waits_for_an_undeclared_key_after_it_has_used_another_shard():
+    with start_moon(2, args=ALL_COLD) as node, node.client() as c:
+        c.pipeline([["SADD", f"set{tag}", *range(600)] for tag in ("{a}", "{b}")])
+        for used, cold in (("{a}", "{b}"), ("{b}", "{a}")):
+            until_cold(c, "set{a}", "set{b}")
+            assert c.call("EVAL", "redis.call('TYPE', KEYS[1]) return redis.call('SCARD', ARGV[1])", 1, f"none{used}", f"set{cold}") == 600
+        until_cold(c, "set{a}", "set{b}")
+
+
+def test_a_trimmed_stream_keeps_the_count_of_what_its_groups_have_read(c):
+    c.pipeline([["XADD", "s", f"{i}-1", "text", value(i, 500)] for i in range(1, 300)] + [["XGROUP", "CREATE", "s", "g", 0]])
+    c.pipeline([["XREADGROUP", "GROUP", "g", "a", "COUNT", 290, "NOACK", "STREAMS", "s", ">"], ["XTRIM", "s", "MAXLEN", 20]])
+    before = c.call("XINFO", "GROUPS", "s")
+    assert before[0][-4:] == [b"entries-read", 290, b"lag", 9]
+    chill(c, "s")
+    assert c.call("XINFO", "GROUPS", "s") == before
+
+
+def test_a_full_sync_finds_a_series_that_compaction_moves_meanwhile():
+    """A series with labels leaves a stand-in, so its stub has a list of chunks although it is small."""
+    with start_moon(1, args=ALL_COLD) as node, node.client() as c, socket.create_connection(("127.0.0.1", node.port), 60) as replica:
+        c.pipeline([["SET", f"filler{i}", os.urandom(30_000)] for i in range(1500)])
+        until(lambda: count(c, "cold_keys") == 1500)
+        c.pipeline([["SELECT", 1], ["TS.ADD", "series", 1, 1, "LABELS", "room", "hall"]])
+        until_cold(c, "series")
+        replica.sendall(encode(["REPLCONF", "capa", "eof"]) + encode(["PSYNC", "?", -1]))
+        until(lambda: count(c, "snapshot_values") > 0)
+        compactions = count(c, "compactions")
+        for i in range(30):  # Each leaves a block that is almost empty.
+            c.call("SET", f"small{i}", i)
+            until_cold(c, f"small{i}")
+        c.pipeline([["SET", f"later{i}", os.urandom(30_000)] for i in range(200)])  # They take the blocks that became free.
+        until(lambda: count(c, "cold_keys") == 1731)
+        assert count(c, "compactions") > compactions and count(c, "snapshot_values") < 1500
+        while count(c, "snapshot_values") < 1501:
+            if select.select([replica], [], [], 0.01)[0]:
+                assert replica.recv(MB)
 
 
 def test_a_stream_keeps_its_groups_and_producers(c):
