@@ -76,6 +76,8 @@ class StormClient(threading.Thread):
     def some(self):
         commands = [self.draw.command() for _ in range(self.rng.randint(1, 8))]
         self.count += len(commands)
+        if self.world.is_cluster and self.workspace is None and any(command[0] == "FLUSHDB" for command in commands):
+            self.world.ledger_was_flushed = True  # A cluster has no other database for it.
         return commands
 
     def plain(self):

@@ -34,7 +34,7 @@ class World(contextlib.ExitStack):
     def __init__(self, folder, seed, **chosen):
         super().__init__()
         self.folder, self.rng = folder, random.Random(seed)
-        self.faults = []
+        self.faults, self.ledger_was_flushed = [], False
         self.kills = 0  # It is odd while a node is being killed, so that clients know why their connections end.
         draw = self.rng.choice
         self.settings = {"shards": draw(SHARDS), "io": draw(("epoll", None)), "fsync": draw(("always", "everysec", "no")),
@@ -76,7 +76,7 @@ class World(contextlib.ExitStack):
         self.expect(wanted, {name: found[name] for name in found if name in wanted or not name.startswith("services/")}, "after a restore:")
 
     def keeps_ledger(self):
-        return self.settings["policy"] != "allkeys-lru"
+        return self.settings["policy"] != "allkeys-lru" and not self.ledger_was_flushed
 
 
 class NodeWorld(World):
@@ -236,7 +236,7 @@ class ClusterWorld(World):
     def compare(self, clients):
         held = at_rest(self.read_primaries)
         wanted = {**held[0], **held[1]}
-        for client in clients:
+        for client in clients if self.keeps_ledger() else ():
             client.check_ledger(*(int(wanted.get(f"0/{key}", {"value": 0})["value"]) for key in client.ledger))
         for members, own in zip(self.groups, held):
             primary, replica = groups.in_sync(members)
