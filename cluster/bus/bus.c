@@ -550,12 +550,22 @@ static struct bus_link *dial(struct bus *b, const char *address, struct topo_id 
     return l;
 }
 
+/* Returns true if a linked node announces the peer's address, as a node does that has lost its
+ * disk and its id. It would take a dial for a new link, and drop the good one in its favour. */
+static bool address_is_taken(const struct bus *b, const struct bus_peer *p)
+{
+    for (const struct bus_link *l = b->oldest; l != NULL; l = l->newer)
+        if (l->up && strcmp(l->talk.node.address, p->address) == 0) return true;
+    return false;
+}
+
 static bool peer_dial(struct bus *b, struct bus_peer *p)
 {
     if (!p->wanted || !is_needed(b, p) || p->close || p->link != NULL || p->dial != NULL ||
         b->now_ms < p->retry_at_ms)
         return false;
-    p->dial = dial(b, p->address, p->id, false);
+    bool is_taken = p->retry_ms != 0 && address_is_taken(b, p);
+    p->dial = is_taken ? NULL : dial(b, p->address, p->id, false);
     if (p->dial != NULL) {
         p->dial->peer = p;
     } else {

@@ -163,7 +163,8 @@ def lose_a_disk_before_the_first_sync(cluster, mode, has_keys, has_replica):
     others = [node for node in cluster.nodes if node is not primary]
     if has_keys:
         ask([primary], "SET", "key", "value")
-    soon(lambda: all(row["keys"] == has_keys for node in others for row in table(node, "VITALS") if row["id"] == owner))
+    soon(lambda: all((row["state"], row["keys"]) in (("up", has_keys), ("slow", has_keys))
+                     for node in others for row in table(node, "VITALS") if row["id"] == owner))
     primary.kill()
     if has_replica:
         soon(lambda: not others[0].error("CLUSTER", "REPLICATE", owner))
