@@ -185,7 +185,7 @@ static void reply_rows(struct reply *r, const struct result *s, struct value *co
         reply_array(r, 1 + (int64_t)count);
         reply_i64(r, (int64_t)s->total);
     }
-    for (uint32_t i = 0; i < count; i++) {
+    for (uint32_t i = 0; i < count; i++, pace()) {
         if (r->proto == 3) {
             reply_map(r, 2);
             reply_status(r, "extra_attributes");
@@ -204,33 +204,102 @@ static void reply_fused(struct reply *r, const struct result *s, struct value *c
                         uint32_t count)
 {
     hybrid_reply_head(r, s->total, count);
-    for (uint32_t i = 0; i < count; i++)
+    for (uint32_t i = 0; i < count; i++, pace())
         reply_row(r, s->a.last, rows[i]);
     hybrid_reply_tail(r, s->fused->hybrid->begin_ns);
 }
 
-/* The s->page rows from s->at on, or what is left of them. s is taken. */
-static void reply_page(struct call *c, struct result *s, struct value *const *rows, uint32_t count)
+struct page { /* The s->page rows from s->at on. */
+    struct result *result;
+    struct arena arena;
+    struct value **rows; /* NULL in the place of a row whose document has changed or gone. */
+    uint32_t count, changed;
+    struct rows made;   /* The changed rows, as the shards have made them again. */
+    struct guard guard; /* It bounds the steps of those rows, which use `values`. */
+    struct arena values;
+    struct buf wire; /* These two are for a page that is written in slices. */
+    struct reply reply;
+};
+
+static struct page *page_new(struct result *s)
 {
-    c->reply->start = c->reply->out != NULL ? c->reply->out->len : 0;
-    c->reply->may_refuse = true;
-    if (s->a.with_cursor) reply_array(c->reply, 2);
-    if (!s->a.with_cursor) profile_begin_reply(&s->profile, c->reply);
-    if (s->fused != NULL)
-        reply_fused(c->reply, s, rows, count);
-    else
-        reply_rows(c->reply, s, rows, count);
-    if (!s->a.with_cursor) profile_end_reply(&s->profile, c->reply);
-    c->reply->may_refuse = false;
-    if (c->reply->too_large) {
+    struct page *p = mem_zalloc(MEM_EXEC, sizeof *p);
+    p->result = s;
+    p->wire.tag = MEM_REPLY;
+    arena_init(&p->arena);
+    guard_init(&p->guard, s->argv[1]);
+    p->values = (struct arena){.meter = &p->guard.meter};
+    return p;
+}
+
+/* It also frees the result, unless that has been taken. */
+static void page_free(struct page *p)
+{
+    if (p->result != NULL) result_free(p->result);
+    arena_free(&p->arena);
+    arena_free(&p->values);
+    guard_free(&p->guard);
+    buf_free(&p->wire);
+    mem_free(MEM_EXEC, p, sizeof *p);
+}
+
+static void write_page(const struct page *p, struct reply *r)
+{
+    const struct result *s = p->result;
+    r->start = r->out != NULL ? r->out->len : 0;
+    r->may_refuse = true;
+    if (s->a.with_cursor) reply_array(r, 2);
+    if (!s->a.with_cursor) profile_begin_reply(&s->profile, r);
+    (s->fused != NULL ? reply_fused : reply_rows)(r, s, p->rows, p->count);
+    if (!s->a.with_cursor) profile_end_reply(&s->profile, r);
+    r->may_refuse = false;
+}
+
+static void end_page(struct call *c, struct page *p)
+{
+    bool too_large = c->reply->too_large;
+    struct result *s = p->result;
+    s->at += s->page;
+    bool stays = s->a.with_cursor && s->at < s->rows.count && !too_large;
+    if (too_large)
         reply_refuse_large(c->reply);
-        result_free(s);
+    else if (s->a.with_cursor)
+        reply_i64(c->reply, stays ? (int64_t)put_cursor(s) : 0);
+    if (stays) p->result = NULL;
+    page_free(p);
+}
+
+static void write_long_page(void *page)
+{
+    write_page(page, &((struct page *)page)->reply);
+}
+
+static void send_long_page(struct call *c, void *page)
+{
+    struct page *p = page;
+    if (c->conn == NULL) {
+        page_free(p);
         return;
     }
-    s->at += s->page;
-    bool stays = s->a.with_cursor && s->at < s->rows.count;
-    if (s->a.with_cursor) reply_i64(c->reply, stays ? (int64_t)put_cursor(s) : 0);
-    if (!stays) result_free(s);
+    c->reply->start = c->reply->out->len;
+    c->reply->too_large = p->reply.too_large;
+    if (!p->reply.too_large) reply_raw(c->reply, buf_bytes(&p->wire));
+    end_page(c, p);
+}
+
+/* Replies, and frees the page. Rows that lie in short parts end with their join, and are few. */
+static void reply_page(struct call *c, struct page *p)
+{
+    const struct result *s = p->result;
+    for (uint32_t i = 0; i < s->page; i++)
+        if (p->rows[i] != NULL) p->rows[p->count++] = p->rows[i];
+    if (p->count > LONG_ITEMS && (s->parts.are_long || s->a.loads_late)) {
+        p->reply = (struct reply){.out = &p->wire, .proto = c->reply->proto};
+        paced_call(c, true, write_long_page, send_long_page, p);
+        return;
+    }
+    write_page(p, c->reply);
+    end_page(c, p);
 }
 
 /* ---- the third question: the fields that are only shown */
@@ -275,32 +344,6 @@ static struct value *complete_row(const struct columns *c, const struct value *r
     while (r.at < r.end)
         one[0].items[one[0].count++] = value_text(read_bytes(&r));
     return one;
-}
-
-struct page {
-    struct result *result;
-    struct arena arena;
-    struct value **rows; /* NULL in the place of a row whose document has changed or gone. */
-    uint32_t changed;
-    struct rows made;   /* The changed rows, as the shards have made them again. */
-    struct guard guard; /* It bounds the steps of those rows, which use `values`. */
-    struct arena values;
-};
-
-/* Replies the page unless an error was replied, and frees it. */
-static void end_page(struct call *c, struct page *p, bool ok)
-{
-    uint32_t kept = 0;
-    for (uint32_t i = 0; ok && i < p->result->page; i++)
-        if (p->rows[i] != NULL) p->rows[kept++] = p->rows[i];
-    if (ok)
-        reply_page(c, p->result, p->rows, kept);
-    else
-        result_free(p->result);
-    arena_free(&p->arena);
-    arena_free(&p->values);
-    guard_free(&p->guard);
-    mem_free(MEM_EXEC, p, sizeof *p);
 }
 
 /* Takes a row that was made again through the steps that the shard has left. Returns false if it
@@ -368,14 +411,18 @@ static void join_changed(struct call *c, void *arg, const struct bytes *parts, u
     struct bytes part[ANSWER_PARTS_MAX];
     bool ok = c->conn != NULL && !totals_failed(c, part, parts, count);
     for (uint32_t i = 0; ok && i < count; i++) {
-        struct reader r = {part[i].data, part[i].data + part[i].len};
+        struct bytes kept = copy_bytes(part[i], &p->arena);
+        struct reader r = {kept.data, kept.data + kept.len};
         (void)read_total(&r);
         read_rows(s, &r, &p->made, &p->arena);
     }
     if (ok && !guard_run(&p->guard, replace_changed, p) && s->why.len == 0)
         buf_addf(&s->why, "%s", p->guard.why);
     if (s->why.len > 0) reply_errorf(c->reply, "%.*s", (int)s->why.len, (const char *)s->why.data);
-    end_page(c, p, ok && s->why.len == 0);
+    if (ok && s->why.len == 0)
+        reply_page(c, p);
+    else
+        page_free(p);
 }
 
 static void write_rows_question(struct buf *out, const struct result *s, enum rows_mode mode)
@@ -417,8 +464,9 @@ static void complete_page(struct page *p, const struct bytes *parts, uint32_t co
         p->rows[i] = s->rows.v[s->at + i];
         if (late_key(s, p->rows[i]).data == NULL) continue;
         struct bytes own = fields[asked++];
-        /* The parts are freed before the changed rows arrive. */
-        if (own.data != NULL && p->changed > 0) own = copy_bytes(own, &p->arena);
+        /* The parts are freed before the changed rows arrive, or a long page is written. */
+        if (own.data != NULL && (p->changed > 0 || s->page > LONG_ITEMS))
+            own = copy_bytes(own, &p->arena);
         p->rows[i] = own.data != NULL ? complete_row(s->a.first, p->rows[i], own, &p->arena) : NULL;
     }
 }
@@ -429,19 +477,20 @@ static void join_late(struct call *c, void *arg, const struct bytes *parts, uint
 {
     struct result *s = arg;
     struct bytes part[ANSWER_PARTS_MAX];
-    struct page *p = mem_zalloc(MEM_EXEC, sizeof *p);
-    bool ok = c->conn != NULL && !answers_failed(c, part, parts, count);
-    p->result = s;
-    arena_init(&p->arena);
-    guard_init(&p->guard, s->argv[1]);
-    p->values = (struct arena){.meter = &p->guard.meter};
-    if (ok) complete_page(p, part, count);
-    if (p->changed > 0 && s->a.with_cursor) {
-        ask_changed(c, p);
+    struct page *p = page_new(s);
+    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
+        page_free(p);
         return;
     }
-    if (p->changed > 0) repeat_whole(c, s);
-    end_page(c, p, ok && p->changed == 0);
+    complete_page(p, part, count);
+    if (p->changed == 0) {
+        reply_page(c, p);
+    } else if (s->a.with_cursor) {
+        ask_changed(c, p);
+    } else {
+        repeat_whole(c, s);
+        page_free(p);
+    }
 }
 
 /* As FT.SEARCH asks for the fields of its hits. */
@@ -496,10 +545,13 @@ static void reply_some(struct call *c, struct result *s, uint32_t count)
     }
     for (uint32_t i = 0; s->a.loads_late && i < s->page; i++)
         keys += late_key(s, s->rows.v[s->at + i]).data != NULL;
-    if (keys > 0)
+    if (keys > 0) {
         ask_late(c, s, keys);
-    else
-        reply_page(c, s, s->page > 0 ? s->rows.v + s->at : NULL, s->page);
+        return;
+    }
+    struct page *p = page_new(s);
+    p->rows = s->page > 0 ? s->rows.v + s->at : NULL;
+    reply_page(c, p);
 }
 
 /* ---- the second: rows */

@@ -383,8 +383,10 @@ void search__run_alter(struct exec *x)
     }
 }
 
-/* Keys of the index that this shard has; while it goes on each is told of as deleted. */
-static bool delete_keys(struct exec *x, const struct index *ix)
+/* Drops the index and deletes its keys on this shard. The index goes first, because taking each
+ * document out of it would cost more than the rest. Returns false, with nothing changed, after
+ * replying an error. */
+static bool drop_with_keys(struct engine_state *e, struct exec *x, const struct index *ix)
 {
     struct buf keys;
     uint32_t count = 0;
@@ -399,6 +401,7 @@ static bool delete_keys(struct exec *x, const struct index *ix)
             count++;
         }
     bool ok = exec_reserve(x, keys.len + (size_t)count * 32);
+    if (ok) drop_index(e, ix->def->db, ix->def->name);
     for (size_t at = 0; ok && at < keys.len;) {
         uint32_t len;
         memcpy(&len, keys.data + at, sizeof len);
@@ -432,10 +435,10 @@ void search__run_drop(struct exec *x)
     }
     if (deletes) (void)search_build(e, ix, UINT64_MAX);
     exec_log_group_begin(x);
-    if (!deletes || delete_keys(x, ix)) {
+    if (!deletes || drop_with_keys(e, x, ix)) {
         log_change(e, RECORD_DROP, ix->def->db, &ix->def->name, 1);
         past_retain(x, ix->def, false);
-        drop_index(e, ix->def->db, ix->def->name);
+        if (!deletes) drop_index(e, ix->def->db, ix->def->name);
         listen(e);
         reply_ok(x->reply);
     }

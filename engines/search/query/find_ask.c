@@ -124,7 +124,7 @@ void asking_reply_resp2(struct reply *r, const struct asking *a, const struct by
     int64_t each = 1 + f->with_scores + f->with_payloads + f->with_sort_keys + !f->no_content;
     reply_array(r, 1 + each * a->hits.count + more);
     reply_i64(r, (int64_t)a->total);
-    for (uint32_t i = 0; i < a->hits.count; i++) {
+    for (uint32_t i = 0; i < a->hits.count; i++, pace()) {
         const struct hit *one = &a->hits.v[i];
         reply_bulk(r, one->key);
         if (f->with_scores) reply_double(r, one->score);
@@ -147,7 +147,7 @@ static void reply_maps(struct reply *r, const struct asking *a, const struct byt
     reply_status(r, "STRING");
     reply_status(r, "results");
     reply_array(r, a->hits.count);
-    for (uint32_t i = 0; i < a->hits.count; i++) {
+    for (uint32_t i = 0; i < a->hits.count; i++, pace()) {
         const struct hit *one = &a->hits.v[i];
         reply_map(r, 2 + f->with_scores + f->with_payloads + f->with_sort_keys + !f->no_content);
         reply_status(r, "id");
@@ -175,7 +175,7 @@ static void reply_maps(struct reply *r, const struct asking *a, const struct byt
     reply_array(r, 0);
 }
 
-static void reply_found(struct call *c, const struct asking *a, const struct bytes *fields)
+static void write_found(struct call *c, const struct asking *a, const struct bytes *fields)
 {
     if (a->reply != NULL) {
         a->reply(c, a, fields);
@@ -187,6 +187,41 @@ static void reply_found(struct call *c, const struct asking *a, const struct byt
     else
         asking_reply_resp2(c->reply, a, fields, 0);
     profile_end_reply(&a->profile, c->reply);
+}
+
+struct long_reply {
+    struct asking *asking;
+    const struct bytes *fields;
+    struct buf wire;
+    uint8_t proto;
+};
+
+static void write_long(void *long_reply)
+{
+    struct long_reply *l = long_reply;
+    struct reply reply = {.out = &l->wire, .proto = l->proto};
+    write_found(&(struct call){.reply = &reply}, l->asking, l->fields);
+}
+
+static void send_long(struct call *c, void *long_reply)
+{
+    struct long_reply *l = long_reply;
+    if (c->conn != NULL) reply_raw(c->reply, buf_bytes(&l->wire));
+    buf_free(&l->wire);
+    asking_free(l->asking);
+}
+
+/* Replies, in slices if there are many hits, and frees `a`. */
+static void reply_found(struct call *c, struct asking *a, const struct bytes *fields)
+{
+    if (a->hits.count <= LONG_ITEMS) {
+        write_found(c, a, fields);
+        asking_free(a);
+        return;
+    }
+    struct long_reply *l = arena_alloc(&a->arena, sizeof *l);
+    *l = (struct long_reply){a, fields, {.tag = MEM_REPLY}, c->reply->proto};
+    paced_call(c, true, write_long, send_long, l);
 }
 
 /* ---- the third question: their fields */
@@ -210,7 +245,6 @@ static void reply_loaded(struct call *c, struct asking *a)
     a->total -= h->count - kept;
     h->count = kept;
     reply_found(c, a, fields);
-    asking_free(a);
 }
 
 static void search_again(struct call *c, struct asking *a)
@@ -238,6 +272,9 @@ static void join_load(struct call *c, void *arg, const struct bytes *parts, uint
         asking_free(a);
         return;
     }
+    /* A long reply is written after the parts are freed. */
+    for (uint32_t i = 0; a->hits.count > LONG_ITEMS && i < count; i++)
+        part[i] = copy_bytes(part[i], &a->arena);
     for (uint32_t i = 0; i < count; i++)
         for (struct reader r = {part[i].data, part[i].data + part[i].len}; r.at < r.end;) {
             struct hit *one = &a->hits.v[read_u32(&r)];
@@ -272,7 +309,6 @@ void asking_show(struct call *c, struct asking *a)
 {
     if (!shows_fields(a)) {
         reply_found(c, a, NULL);
-        asking_free(a);
         return;
     }
     for (uint32_t i = 0; i < a->hits.count; i++)

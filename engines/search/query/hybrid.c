@@ -102,7 +102,7 @@ static void reply_hybrid(struct call *c, const struct asking *a, const struct by
 {
     const struct facts *facts = a->arg;
     hybrid_reply_head(c->reply, a->total, a->hits.count);
-    for (uint32_t i = 0; i < a->hits.count; i++) {
+    for (uint32_t i = 0; i < a->hits.count; i++, pace()) {
         static const struct bytes none = {(const uint8_t *)"", 0};
         asking_reply_fields(c->reply, a, &a->hits.v[i], fields == NULL ? none : fields[i]);
     }
