@@ -3,8 +3,6 @@ import os
 import pathlib
 import random
 import resource
-import select
-import socket
 import struct
 
 import pytest
@@ -158,25 +156,25 @@ def test_a_trimmed_stream_keeps_the_count_of_what_its_groups_have_read(c):
     assert c.call("XINFO", "GROUPS", "s") == before
 
 
-def test_a_full_sync_finds_a_series_that_compaction_moves_meanwhile():
+def test_a_dump_finds_series_that_compaction_moves_meanwhile(tmp_path):
     """A series with labels leaves a stand-in, so its stub has a list of chunks although it is small."""
-    with start_moon(1, args=ALL_COLD) as node, node.client() as c, socket.create_connection(("127.0.0.1", node.port), 60) as replica:
-        c.pipeline([["SET", f"filler{i}", os.urandom(30_000)] for i in range(1500)])
-        until(lambda: count(c, "cold_keys") == 1500)
-        c.pipeline([["SELECT", 1], ["TS.ADD", "series", 1, 1, "LABELS", "room", "hall"]])
-        until_cold(c, "series")
-        replica.sendall(encode(["REPLCONF", "capa", "eof"]) + encode(["PSYNC", "?", -1]))
-        until(lambda: count(c, "snapshot_values") > 0)
-        compactions = count(c, "compactions")
-        for i in range(30):  # Each leaves a block that is almost empty.
-            c.call("SET", f"small{i}", i)
-            until_cold(c, f"small{i}")
-        c.pipeline([["SET", f"later{i}", os.urandom(30_000)] for i in range(200)])  # They take the blocks that became free.
-        until(lambda: count(c, "cold_keys") == 1731)
-        assert count(c, "compactions") > compactions and count(c, "snapshot_values") < 1500
-        while count(c, "snapshot_values") < 1501:
-            if select.select([replica], [], [], 0.01)[0]:
-                assert replica.recv(MB)
+    def add_cold_series(c, i):  # Each leaves an almost empty block, which compaction soon rewrites.
+        c.call("TS.ADD", f"series{i}", 1, i, "LABELS", "room", "hall")
+        until_cold(c, f"series{i}")
+
+    with start_moon(1, args=ALL_COLD, folder=str(tmp_path)) as node, node.client() as c:
+        c.pipeline([["SET", f"filler{i}", os.urandom(30_000)] for i in range(1000)])  # The dump reads these first.
+        until(lambda: count(c, "cold_keys") == 1000)
+        c.call("SELECT", 1)
+        for added in range(100):
+            add_cold_series(c, added)
+        c.call("BGSAVE")
+        while number(c, "rdb_bgsave_in_progress"):
+            add_cold_series(c, added := added + 1)
+        node.kill()
+    with start_moon(1, folder=str(tmp_path)) as node, node.client() as c:
+        c.call("SELECT", 1)
+        assert c.pipeline([["TS.GET", f"series{i}"] for i in range(100)]) == [[1, b"%d" % i] for i in range(100)]
 
 
 def test_a_stream_keeps_its_groups_and_producers(c):
