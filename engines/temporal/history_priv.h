@@ -52,7 +52,8 @@ struct history {
     struct chain *chains;               /* forgotten ones too, until they are freed */
     uint64_t serial;
     int64_t newest_ms;
-    int64_t watched_ms; /* temporal_watch_past() */
+    int64_t newest_rule_ms; /* The time of the last command that set a rule. */
+    int64_t watched_ms;     /* temporal_watch_past() */
     uint64_t late_entries;
     int64_t pass_us;
     size_t iteration_bytes; /* logged in the pass of that time */

@@ -40,9 +40,11 @@ static bool lacks_image(const struct chain *c)
 }
 
 /* A transaction has one time on all its shards, which may lie before this shard's last change. Only a clock that was set back,
- * or is behind that of a former primary, is overruled. */
+ * or is behind that of a former primary, is overruled. A change is never older than a rule that preceded it, although a script's
+ * time stands still. */
 int64_t history_time_of_change(const struct history *h, int64_t command_ms)
 {
+    if (command_ms > 0 && command_ms < h->newest_rule_ms) command_ms = h->newest_rule_ms;
     if (likely(command_ms >= h->newest_ms && command_ms > 0)) return command_ms;
     int64_t clock_ms = clock_wall_us(h->shard->reactor.clock) / 1000;
     if (clock_ms < h->newest_ms) return h->newest_ms;

@@ -161,6 +161,7 @@ void rules_change(struct exec *x, struct rule like)
     /* The command has one time on all shards. They must agree on the horizon, because a snapshot
      * keeps only the latest. */
     like.horizon_ms = history_time_of_change(h, x->now_ms);
+    h->newest_rule_ms = like.horizon_ms;
     if (old != NULL) like.horizon_ms = horizon_at(old, x->now_ms);
     rules_set_logged(h, &like);
     rules_advance(h);

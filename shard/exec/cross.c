@@ -218,6 +218,17 @@ void cross_run(struct cross *s, const struct request *rq, struct reply *reply)
     go_home(s);
 }
 
+/* In a script each shard has its own time. A change of all shards needs one time on all of them,
+ * because what it defines can record that time, as a retention rule does. */
+static int64_t time_for(const struct cross *s, const struct shard *sh, const struct cmd_spec *spec)
+{
+    int64_t ms = time_on(s, sh);
+    if (spec->spread == SPREAD_EVERY_OK && (spec->flags & CMD_WRITE))
+        EACH_OF (other, s, s->held)
+            if (time_on(s, other) > ms) ms = time_on(s, other);
+    return ms;
+}
+
 void cross_run_on(struct cross *s, uint32_t shard, const struct request *rq, struct reply *reply,
                   bool part)
 {
@@ -225,7 +236,8 @@ void cross_run_on(struct cross *s, uint32_t shard, const struct request *rq, str
     struct exec *x = &s->home->run;
     bool own = sh->runs_to_end;
     x->cross = NULL; /* Run as a single-shard command, even if sh is the home shard. */
-    sh->run.now_ms = time_on(s, sh);
+    int64_t own_ms = time_on(s, sh);
+    sh->run.now_ms = time_for(s, sh, rq->spec);
     /* The home shard has admitted the transaction for all shards. */
     sh->runs_to_end = s->home->runs_to_end;
     (void)slab_use(sh->slab);
@@ -234,6 +246,7 @@ void cross_run_on(struct cross *s, uint32_t shard, const struct request *rq, str
     else
         shard_run(sh, rq, reply);
     sh->runs_to_end = own;
+    sh->run.now_ms = own_ms;
     (void)slab_use(s->home->slab);
     x->cross = s;
 }

@@ -400,6 +400,17 @@ def test_keys_that_move_one_by_one_get_a_new_horizon():
         assert get(target, "b", mark(target)) == b"old" and get(target, "a", before) is None
 
 
+def test_a_rule_that_a_slow_script_makes_has_one_horizon_and_records_what_follows():
+    script = """for i = 1, 3e6 do end redis.call('FT.CREATE', ARGV[1], 'PREFIX', 1, 'p:', 'TEMPORAL', 'RETAIN', 9e6, 'SCHEMA', 't', 'TEXT')
+                redis.call('HSET', KEYS[1], 't', 'first')"""
+    with start_moon(shards=4) as node, node.client() as c:
+        for number in range(3):
+            c.call("EVAL", script, 1, f"p:{number}", "index")
+            assert len({error.text for error in c.pipeline([("TEMPORAL.GET", f"p:{i}", "AS_OF", 5) for i in range(64)])}) == 1
+            assert [change[1:] for change in c.call("TEMPORAL.HISTORY", f"p:{number}")] == [[b"HSET", b"t", b"first"]]
+            c.call("FT.DROPINDEX", "index")
+
+
 def test_all_shards_agree_on_the_horizon_of_a_new_rule():
     """A restart or a full sync keeps the latest horizon, and would hide what a shard with an earlier one had shown."""
     with start_moon(shards=16, args=["--appendfsync", "always"]) as node:
