@@ -609,7 +609,8 @@ static bool may_evict(const struct shard *s)
 
 void shard__weigh(struct shard *s)
 {
-    if (s->origin == NULL) compaction_poll(s);
+    if (s->origin != NULL) return; /* A TXN's sandbox has no eviction state. */
+    compaction_poll(s);
     weigh(s);
     if (s->pressure == PRESSURE_EVICTS && may_evict(s) && s->evict->over > 0)
         task_wake(&s->reactor.tasks, &s->evict->task);
