@@ -12,7 +12,10 @@
 #include "node/offload/offload_priv.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/log.h"
+#include "shard/cmd/sort.h"
 #include "shard/exec/engines.h"
+#include "shard/exec/links.h"
+#include "shard/types/engine_value.h"
 
 #define RECHECK_MS 1u
 /* A claim ends after this long if its connection waits for something else, such as BLPOP or a
@@ -106,6 +109,42 @@ static void survey_key(struct conn *c, struct survey *s, const struct db_key *ke
     add_to_claim(s, shard, key);
 }
 
+struct named_keys {
+    struct survey *survey;
+    uint8_t db;
+};
+
+static void survey_name(void *ctx, struct bytes name)
+{
+    const struct named_keys *n = ctx;
+    struct db_key key = db_key(n->db, name);
+    survey_key(n->survey->client->conn, n->survey, &key, true);
+}
+
+/* Looks for the keys that a value names: those of SORT's patterns, and the other end of a
+ * compaction rule. A value on disk is looked at again when it has been loaded. One on a shard that
+ * is running cannot be read from here, and its keys are then loaded by the command. */
+static void survey_named_keys(struct survey *s, const struct request *rq, const struct db_key *key)
+{
+    struct client *client = s->client;
+    struct worker *w = client->conn->worker;
+    uint32_t shard = slot_shard(key->slot, w->shard.count);
+    if (shard != w->index && !borrow__take(w, shard)) return;
+    const struct record *r = db_peek(node.workers[shard]->shard.ks, key);
+    struct named_keys named = {s, key->db};
+    struct bytes name;
+    if (r == NULL) return;
+    if (record_is_cold(r)) {
+        if (client->put_off == 0 || s->request < client->put_off) client->put_off = s->request;
+    } else if (!(rq->spec->flags & CMD_LINKED)) {
+        sort_each_name(rq->argv, rq->argc, r, &w->args, survey_name, &named);
+    } else if (record_is_engine(r) && engine_value_of(r)->type->link != NULL) {
+        const struct engine_value *v = engine_value_of(r);
+        for (uint32_t i = 0; v->type->link(v, i, &name); i++)
+            survey_name(&named, scope_add(scope_of(key->name), name, &w->args));
+    }
+}
+
 static void survey_request(struct conn *c, const struct request *rq, uint8_t db, struct survey *s)
 {
     struct worker *w = c->worker;
@@ -119,6 +158,10 @@ static void survey_request(struct conn *c, const struct request *rq, uint8_t db,
         struct db_key key = routed ? rq->key : db_key(db, name);
         key.db = db;
         survey_key(c, s, &key, reads);
+        if (reads && (links_are_followed(rq->spec, rq->argv, rq->argc) ||
+                      (i == 0 && rq->spec->any_key != NULL &&
+                       sort_has_patterns(rq->spec, rq->argv, rq->argc))))
+            survey_named_keys(s, rq, &key);
     }
 }
 

@@ -1,5 +1,7 @@
 /* SORT: elements of a list, set or sorted set in the order of their own values or of other keys', which BY and GET name by a
  * pattern. Those lie on any shard: with such a pattern all shards are there (spec.h, any_key). */
+#include "shard/cmd/sort.h"
+
 #include <math.h>
 #include <stdlib.h>
 
@@ -264,6 +266,36 @@ static void take(const struct sort *s, struct items *to, const struct record *r)
         take_set(to, r, first);
     else
         take_zset(to, r, first, descending);
+}
+
+/* ---- the keys that it will read */
+
+bool sort_has_patterns(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc)
+{
+    for (uint32_t i = 3; spec->any_key == any_key && i < argc; i++)
+        if (is_pattern(argv[i])) return true;
+    return false;
+}
+
+void sort_each_name(const struct bytes *argv, uint32_t argc, const struct record *r,
+                    struct arena *arena, void (*each)(void *ctx, struct bytes name), void *ctx)
+{
+    enum value_type type = record_type(r);
+    if (type != VALUE_LIST && type != VALUE_SET && type != VALUE_ZSET) return;
+    struct exec x = {.scratch = arena};
+    struct items items = {.x = &x};
+    struct bytes field;
+    bool is_limited = false;
+    char what;
+    take(&(struct sort){.x = &x}, &items, r);
+    for (uint32_t i = 2; i < argc; i += 1 + option_args(argv, argc, i, &what))
+        is_limited |= bytes_is(argv[i], "LIMIT");
+    for (uint32_t i = 2, args; i < argc; i += 1 + args) {
+        args = option_args(argv, argc, i, &what);
+        if (!(what == 'B' || (what == 'G' && !is_limited)) || !is_pattern(argv[i + 1])) continue;
+        for (uint64_t k = 0; k < items.count; k++)
+            each(ctx, name_of(&x, argv[i + 1], items.at[k].element, &field));
+    }
 }
 
 /* ---- order */

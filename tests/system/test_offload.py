@@ -1,4 +1,5 @@
 """Disk offload: docs/operating/offload.md."""
+import json
 import os
 import pathlib
 import random
@@ -330,6 +331,38 @@ def test_no_search_blocks_on_cold_documents(c):
         assert c.call(*query) == from_disk and len(from_disk) > 3
         assert count(c, "blocking_loads") == blocking, query
     c.call("FT.DROPINDEX", "ix")
+
+
+def test_rescoring_and_path_filters_do_not_block_on_cold_documents(c):
+    c.call("FT.CREATE", "ix", *"ON JSON SCHEMA $.n AS n NUMERIC $.v[*] AS v VECTOR FLAT 6 TYPE FLOAT32 DIM 8 DISTANCE_METRIC L2".split())
+    draw = random.Random(1)
+    vectors = [[[draw.random() for _ in range(8)] for _ in range(2)] for _ in range(700)]
+    c.pipeline([["JSON.SET", f"k{i}", "$", json.dumps({"n": i, "items": [i % 3, i % 5], "v": vectors[i]})] for i in range(700)])
+    near = ["PARAMS", 2, "q", struct.pack("8f", *vectors[5][1]), "DIALECT", 2]
+    for query in (["*=>[KNN 50 @v $q]", *near], ["@v:[VECTOR_RANGE 0.7 $q]", *near],
+                  ["@n:[10 690] exists($.items[?(@ == 2)]) -exists($.items[?(@ == 4)])"]):
+        def search(query=query):
+            return c.call("FT.SEARCH", "ix", *query, "NOCONTENT", "SORTBY", "n", "LIMIT", 0, 700)
+        c.pipeline([["JSON.TYPE", key] for key in keys(700)])
+        expected = search()
+        chill(c, *keys(700))
+        blocking = count(c, "blocking_loads")
+        assert search() == expected and len(expected) > 20
+        assert count(c, "blocking_loads") == blocking, query[0]
+    c.call("FT.DROPINDEX", "ix")
+
+
+def test_keys_that_a_value_names_do_not_block_the_shard():
+    with start_moon(args=ALL_COLD) as node, node.client() as c:
+        c.pipeline([["HSET", f"k{i}", "rank", -i, "name", i] for i in range(200)])
+        c.call("RPUSH", "list", *range(200))
+        c.pipeline([["TS.CREATE", "raw"], ["TS.CREATE", "sums"], ["TS.CREATERULE", "raw", "sums", "AGGREGATION", "sum", 10], ["TS.ADD", "raw", 1, 7]])
+        until_cold(c, "list", "raw", "sums", *keys(200))
+        blocking = count(c, "blocking_loads")
+        assert c.call("SORT", "list", "BY", "k*->rank", "GET", "k*->name") == [b"%d" % i for i in reversed(range(200))]
+        assert c.call("TS.ADD", "raw", 11, 1) == 11
+        assert count(c, "blocking_loads") == blocking
+        assert c.call("TS.GET", "sums") == [0, b"7"]
 
 
 def test_search_over_cold_hashes(c):

@@ -4,6 +4,7 @@
 
 #include "engines/search/index/stand_ins.h"
 #include "engines/temporal/temporal.h"
+#include "shard/db/cold.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/shard.h"
 
@@ -266,6 +267,17 @@ const struct record *index_hash(const struct index *ix, const struct doc *doc)
     if (ix->view == NULL) return index_record(ix, &key);
     const struct copy *c = table_find(&ix->view->copies, key.hash, key.name, name_of, NULL);
     return c != NULL ? c->hash : NULL;
+}
+
+bool index_may_be_offloaded(const struct index *ix)
+{
+    return ix->view == NULL && db_tier(engine_shard(ix->host)->ks) != NULL;
+}
+
+bool index_prefetch(const struct index *ix, const struct doc *doc)
+{
+    struct db_key key = db_key(ix->def->db, doc_key(doc));
+    return engine_prefetch(ix->host, &key);
 }
 
 int64_t index_time_ms(const struct engine_host *host, const struct index *ix)

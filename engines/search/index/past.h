@@ -15,6 +15,10 @@ struct record *past_hash(struct engine_state *e, const struct index *live, const
 
 /* These return a document's record and the time by which expiry is judged, for a live index or a view. */
 const struct record *index_hash(const struct index *ix, const struct doc *doc);
+/* False if index_hash() never reads the disk. A view of the past has its own copies of the documents. */
+bool index_may_be_offloaded(const struct index *ix);
+/* Returns false if the document is on disk, and starts reading it (engine_prefetch()). */
+bool index_prefetch(const struct index *ix, const struct doc *doc);
 int64_t index_time_ms(const struct engine_host *host, const struct index *ix);
 
 /* Has the history of the index's keys recorded, or no more. */

@@ -44,6 +44,19 @@ static struct bytes further_vector(void *store, uint32_t number)
     return o->first == NONE ? bytes_view(NULL, 0) : index_vector_at(store, o->first, o->which);
 }
 
+static bool vector_is_at_hand(void *store, uint32_t first)
+{
+    const struct index *ix = ((union store *)store)->owner;
+    const struct doc *doc = docs_by_first(&ix->docs, first);
+    return doc == NULL || index_prefetch(ix, doc);
+}
+
+static bool further_is_at_hand(void *store, uint32_t number)
+{
+    const struct owner *o = owner_at(((union store *)store)->several, number);
+    return o->first == NONE || vector_is_at_hand(store, o->first);
+}
+
 /* ---- keeping */
 
 bool several_put(union store *s, uint32_t first, uint32_t which, struct bytes blob)
@@ -119,6 +132,7 @@ struct field_search *field_search_new(union store *s, const struct vector_query 
 {
     struct field_search own = {s, *q, .hits.tag = MEM_ENGINE, .only.tag = MEM_ENGINE};
     own.query.blob_of = index_vector;
+    own.query.is_at_hand = index_may_be_offloaded(s->owner) ? vector_is_at_hand : NULL;
     own.query.ctx = s;
     if (vector_search_new(s->vectors, &own.query, &own.search) != RC_OK) return NULL;
     return memcpy(mem_alloc(MEM_ENGINE, sizeof own), &own, sizeof own);
@@ -178,6 +192,7 @@ static bool ask_further(struct field_search *f, uint32_t k)
     struct vector_query q = f->query;
     q.k = k;
     q.blob_of = further_vector;
+    if (q.is_at_hand != NULL) q.is_at_hand = further_is_at_hand;
     q.plan = NULL;
     if (q.only != NULL) translate_filter(f, &q);
     vector_search_free(f->search);

@@ -3,9 +3,8 @@
  * more than one slice has found. */
 #include "engines/search/query/awaited.h"
 
-#include "shard/db/cold.h"
+#include "engines/search/index/past.h"
 #include "shard/exec/engines.h"
-#include "shard/exec/shard.h"
 
 #define READ_AHEAD 128u   /* Documents that are read together. */
 #define TAKEN_AT_ONCE 16u /* Documents between two readings of the clock. */
@@ -72,9 +71,7 @@ static bool take_waiting(struct awaited *a, struct match *m, uint64_t until)
 
 bool awaited_step(struct awaited *a, struct match *m, uint64_t until)
 {
-    /* A view of the past has its own copies of the documents. */
-    bool may_wait = a->ix->view == NULL && db_tier(engine_shard(a->ix->host)->ks) != NULL;
-    if (likely(!may_wait)) return match_step(m, until, a->take, a->ctx);
+    if (likely(!index_may_be_offloaded(a->ix))) return match_step(m, until, a->take, a->ctx);
     a->queue.tag = MEM_EXEC;
     if (a->queue.len > 0) return !take_waiting(a, m, until) || !a->matched;
     a->matched = a->matched || !match_step(m, until, offer, a);

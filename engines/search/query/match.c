@@ -15,6 +15,7 @@
 #include "shard/types/hash.h"
 
 #define TOLD_AT_ONCE 32u /* documents between two looks at the clock */
+#define AWAITED_MAX 128u /* documents that are read from the disk together */
 #define KNN_TRIES_MAX 3u /* After that, a hit whose vector has moved away keeps its place. */
 
 struct near { /* vectors within a distance */
@@ -27,6 +28,14 @@ struct near { /* vectors within a distance */
     uint32_t
         rejudged; /* The number of the document that was last judged again, and its distance. */
     double distance;
+};
+
+/* What a path has found in the documents of a window, while others are read from the disk. */
+struct path_memo {
+    struct path_memo *next;
+    const struct node *node;
+    uint32_t stamps[WINDOW_DOCS]; /* The version that was judged, or 0. */
+    bool has[WINDOW_DOCS];
 };
 
 enum stage { IN_NEARS, IN_WINDOWS, IN_NEAREST, OVER };
@@ -42,6 +51,9 @@ struct match {
     bool has_scores;
     bool too_costly; /* a comparison of shapes was given up, or a path */
     bool path_too_costly;
+    bool may_await; /* A path may leave out offloaded documents, for its window is judged again. */
+    uint32_t awaited; /* So many were left out. */
+    struct path_memo *memos;
     bool is_plain; /* the score of a document is that of its words */
     enum stage stage;
     uint32_t began, judged; /* The index's stamps at the start, and for the current window. */
@@ -382,8 +394,37 @@ static void look_missing(const struct match *m, const struct node *n, struct doc
         }
 }
 
+static struct path_memo *memo_of(struct match *m, const struct node *n)
+{
+    struct path_memo *memo = m->memos;
+    while (memo != NULL && memo->node != n)
+        memo = memo->next;
+    if (memo != NULL) return memo;
+    memo = memset(arena_alloc(&m->arena, sizeof *memo), 0, sizeof *memo);
+    memo->next = m->memos;
+    memo->node = n;
+    return m->memos = memo;
+}
+
+/* As document_has(). With a memo, it counts an offloaded document instead of waiting for it. */
+static int has_path(struct match *m, const struct node *n, const struct doc *doc,
+                    struct path_memo *memo)
+{
+    uint32_t at = doc->number % WINDOW_DOCS;
+    if (memo != NULL && memo->stamps[at] == doc->stamp) return memo->has[at];
+    if (memo != NULL && (m->awaited == AWAITED_MAX || !index_prefetch(m->ix, doc))) {
+        m->awaited += m->awaited < AWAITED_MAX;
+        return 0;
+    }
+    int has = document_has(index_hash(m->ix, doc), n->path, &m->arena);
+    if (memo != NULL) memo->stamps[at] = doc->stamp;
+    if (memo != NULL) memo->has[at] = has > 0;
+    return has;
+}
+
 static void look_path(struct match *m, const struct node *n, struct doc_window *w)
 {
+    struct path_memo *memo = m->may_await ? memo_of(m, n) : NULL;
     struct arena_mark mark = arena_mark(&m->arena);
     look_all(m, w);
     for (uint32_t i = 0; i < WINDOW_WORDS; i++) {
@@ -391,7 +432,7 @@ static void look_path(struct match *m, const struct node *n, struct doc_window *
         for (uint64_t bits = w->bits[i]; bits != 0 && !m->too_costly; bits &= bits - 1) {
             uint32_t b = (uint32_t)__builtin_ctzll(bits);
             const struct doc *doc = docs_at(&m->ix->docs, w->base + i * 64 + b);
-            int has = document_has(index_hash(m->ix, doc), n->path, &m->arena);
+            int has = has_path(m, n, doc, memo);
             if (has <= 0) w->bits[i] &= ~(UINT64_C(1) << b);
             m->too_costly = m->path_too_costly = has < 0;
             arena_rewind(&m->arena, mark);
@@ -522,22 +563,30 @@ static inline void judge_window(struct match *m, struct doc_window *w, double *s
     }
 }
 
-/* Finds the matches of the current window, without reporting any. */
-static void find_in_window(struct match *m, int64_t now_ms)
+/* Finds the matches of the current window, without reporting any. Returns false if it has to be done
+ * again, when documents have come from the disk. */
+static bool find_in_window(struct match *m, int64_t now_ms)
 {
     struct reading *r = &m->reading;
     struct doc_window w = {.base = r->base};
+    m->may_await = index_may_be_offloaded(m->ix);
+    m->awaited = 0;
     judge_window(m, &w, r->scores, now_ms);
+    m->may_await = false;
+    if (m->awaited > 0 && !m->too_costly) return false;
+    for (struct path_memo *memo = m->memos; memo != NULL; memo = memo->next)
+        memset(memo->stamps, 0, sizeof memo->stamps);
     m->judged = m->nears == NULL ? m->ix->stamp : m->began;
     struct doc_window told = {.base = w.base};
     docset_look(&r->told, &told);
     for (uint32_t i = 0; i < WINDOW_WORDS; i++)
         w.bits[i] = r->found[i] = w.bits[i] & ~told.bits[i];
     m->word = 0;
-    if (m->sorted_by == NULL) return;
+    if (m->sorted_by == NULL) return true;
     numbers_narrow(m->sorted_by, &m->wanted, w.base, w.bits);
     for (uint32_t i = 0; i < WINDOW_WORDS; i++)
         m->unwanted[i] = r->found[i] & ~w.bits[i];
+    return true;
 }
 
 #define TANH_FACTOR 4.0
@@ -716,7 +765,11 @@ static bool do_windows(struct match *m, const struct visit *v, uint64_t until)
             if (base == NO_DOC) return false;
             m->next = base > NO_DOC - 2 * WINDOW_DOCS ? NO_DOC : base + WINDOW_DOCS;
             m->reading.base = base;
-            find_in_window(m, v->now_ms);
+            if (!find_in_window(m, v->now_ms)) {
+                m->next = base;
+                rewind_parts(m, m->q->root);
+                return true;
+            }
         }
         if (m->too_costly || tell_window(m, v, until) || slice_over(until)) return true;
     }

@@ -14,6 +14,7 @@
 #include "shard/base/mem.h"
 
 #define BATCH 64u
+#define MEASURED_AT_ONCE 32u
 #define PENDING_MAX 1024u /* candidates of a scan that wait to be measured */
 #define SPARE 16u /* of the nearest by estimate, so many may be removed while a scan pauses */
 
@@ -330,11 +331,22 @@ static void finish(struct vector_search *s)
     s->stage = DONE;
 }
 
+/* Asks for all documents of the next batch, so that their reads overlap. */
+static bool batch_is_at_hand(const struct vector_search *s)
+{
+    bool all = true;
+    for (uint32_t i = s->measured; i < s->measured + MEASURED_AT_ONCE && i < s->near.count; i++) {
+        if (!s->ranged && near_distance(s->near.items[i]) > s->bar) break;
+        all &= s->q.is_at_hand(s->q.ctx, (uint32_t)s->near.items[i]);
+    }
+    return all;
+}
+
 static void measure(struct vector_search *s)
 {
     struct fetched last, next;
     bool has_last = false;
-    for (uint32_t i = 0; i < 32 && s->measured < s->near.count; i++) {
+    for (uint32_t i = 0; i < MEASURED_AT_ONCE && s->measured < s->near.count; i++) {
         uint64_t key = s->near.items[s->measured++];
         if (!s->ranged && near_distance(key) > s->bar) {
             s->measured = s->near.count;
@@ -371,6 +383,7 @@ bool vector_search_step(struct vector_search *s, uint32_t budget_us)
             scan_only(s);
             break;
         case MEASURE:
+            if (s->q.is_at_hand != NULL && !batch_is_at_hand(s)) return true;
             measure(s);
             break;
         case DONE:

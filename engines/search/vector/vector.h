@@ -74,6 +74,8 @@ struct vector_query {
     uint64_t only_count;
     bool exact;             /* looks at all vectors, whether or not there is a graph */
     vector_source *blob_of; /* for exact distances; may be NULL */
+    /* May be NULL. False: blob_of would wait for the disk, so the search pauses and asks again. */
+    bool (*is_at_hand)(void *ctx, uint32_t doc);
     void *ctx;
     struct vector_plan *plan; /* team.h; may be NULL. Borrowed until the end. */
 };
