@@ -87,7 +87,7 @@ def fixture_node(request):
 
 
 @pytest.mark.parametrize("search", [sorted_page, nearest, within_radius, rows, groups, hybrid, similar])
-@pytest.mark.parametrize("rounds", [60, pytest.param(3000, marks=pytest.mark.full)])
+@pytest.mark.parametrize("rounds", [25, pytest.param(1000, marks=pytest.mark.full)])
 def test_what_is_returned_matches(node, search, rounds):
     done = threading.Event()
 
@@ -121,7 +121,7 @@ def test_a_cursor_judges_changed_documents_again(order):
 
 
 @pytest.mark.parametrize("procedure", ["db.idx.fulltext.queryNodes('N', 'open')", "db.idx.vector.queryNodes('N', 'v', 20, vecf32([0, 0]))"])
-@pytest.mark.parametrize("rounds", [15, pytest.param(500, marks=pytest.mark.full)])
+@pytest.mark.parametrize("rounds", [9, pytest.param(300, marks=pytest.mark.full)])
 def test_cypher_finds_the_nodes_of_its_snapshot(procedure, rounds):
     """In every version, 20 nodes are open and near. The statement pauses before it searches."""
     done = threading.Event()

@@ -278,8 +278,8 @@ static void raise_bar(struct finding *f)
     if (by == BY_NUMBER) match_set_bar(f->match, f->hits.worst.number, false);
 }
 
-static inline struct hit hit_of(struct finding *f, const struct doc *doc, double score,
-                                double distance)
+HOT_INLINE struct hit hit_of(struct finding *f, const struct doc *doc, double score,
+                             double distance)
 {
     struct hit one = {.place = doc->number,
                       .key = scope_remove(f->ix->def->scope, doc_key(doc)),

@@ -82,7 +82,7 @@ static void copy_texts(struct hits *h, struct hit *one)
 {
     one->key = copy(h, one->key);
     one->text = copy(h, one->text);
-    one->fields = copy(h, one->fields);
+    if (unlikely(one->fields.data != NULL)) one->fields = copy(h, one->fields);
 }
 
 void hits_sort(struct hits *h)
@@ -104,14 +104,19 @@ void hits_prune(struct hits *h)
     h->full = true;
 }
 
-bool hits_want(const struct hits *h, const struct hit *one)
+HOT_INLINE bool is_wanted(const struct hits *h, const struct hit *one)
 {
     return h->keep > 0 && (!h->full || hit_compare(one, &h->worst, &h->order) < 0);
 }
 
+bool hits_want(const struct hits *h, const struct hit *one)
+{
+    return is_wanted(h, one);
+}
+
 void hits_add(struct hits *h, const struct hit *one)
 {
-    if (!hits_want(h, one)) return;
+    if (!is_wanted(h, one)) return;
     if (h->count == h->cap) {
         uint32_t cap = h->cap == 0 ? 16 : h->cap * 2;
         h->v = mem_resize(MEM_EXEC, h->v, h->cap * sizeof *h->v, cap * sizeof *h->v);

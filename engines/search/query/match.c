@@ -547,8 +547,7 @@ static void filter_keys(const struct match *m, struct doc_window *w)
 }
 
 /* Sets the bits of the documents that match in a window, and fills `scores` unless it is NULL. */
-static inline void judge_window(struct match *m, struct doc_window *w, double *scores,
-                                int64_t now_ms)
+HOT_INLINE void judge_window(struct match *m, struct doc_window *w, double *scores, int64_t now_ms)
 {
     w->scores = m->sparse == NULL ? scores : NULL;
     if (scores != NULL) memset(scores, 0, WINDOW_DOCS * sizeof *scores);
