@@ -4,7 +4,7 @@ import threading
 import time
 
 from grammar import TAGS, Draw
-from moonlib.resp import HANG_SECONDS, Disconnected, ReplyError
+from moonlib.resp import HANG_SECONDS, Disconnected, ReplyError, encode, value_of
 from moonlib.together import until
 from recipes import HEARD
 
@@ -47,24 +47,35 @@ class StormClient(threading.Thread):
             self.error = error
 
     def serve_one_connection(self):
-        kills, began = self.world.kills, time.monotonic()
+        kills = self.world.kills
         try:
             with self.world.connect(self.rng) as self.connection:
                 self.db = 0
                 if self.workspace is not None:
                     until(lambda: self.send([("WS", "AUTH", self.workspace)]) == [b"OK"])
                 while not self.done:
-                    began = time.monotonic()
                     self.draw.tag = self.rng.choice(TAGS) if self.world.is_cluster else None
                     self.rng.choice([self.plain, self.plain, self.multi, self.script, self.txn])()
         except (Disconnected, OSError) as error:
-            assert time.monotonic() - began < HANG_SECONDS, f"no answer to {self.last!r:.3000}: {error}"
             assert kills % 2 or kills != self.world.kills, f"the node closed the connection after {self.last!r:.3000}: {error}"
             time.sleep(0.01)
 
+    def exchange(self, requests):
+        """A hang is reported while the connection is still open, so that the nodes can tell what it waits for."""
+        replies, began = [], time.monotonic()
+        try:
+            self.connection.send(b"".join(map(encode, requests)))
+            for _ in requests:
+                replies.append(value_of(self.connection.read_raw()))
+        except (Disconnected, OSError):
+            assert time.monotonic() - began < HANG_SECONDS, \
+                f"no answer to request {len(replies)} of {requests!r:.3000}\n{self.world.describe_clients()}"
+            raise
+        return replies
+
     def send(self, requests):
         self.last, began = requests, time.monotonic()
-        replies = self.connection.pipeline(requests)
+        replies = self.exchange(requests)
         if time.monotonic() - began > SLOW_SECONDS:
             print(f"{time.strftime('%T')} {self.name} waited {time.monotonic() - began:.0f} s for {requests!r:.1500}: {replies!r:.700}")
         for request, reply in zip(requests, replies):

@@ -18,7 +18,7 @@ from moonlib.definitions import all_agree
 from moonlib.group_replication import caught_up
 from moonlib.offload import ALL_COLD, limit_memory
 from moonlib.psync import catch_up, follow, info, is_up
-from moonlib.resp import Client
+from moonlib.resp import Client, Disconnected
 from moonlib.server import moonctl_binary, start_moon, start_oracle
 from moonlib.setups import FULL
 from moonlib.together import until
@@ -64,6 +64,14 @@ class World(contextlib.ExitStack):
         client.call("TEMPORAL.RETAIN", "s:", HOUR_MS)
         return client.call("WS", "CREATE", "tenant", self.rng.choice(("TAGGED", "SPREAD")))
 
+    def describe_clients(self):
+        lines = []
+        for port in self.ports():
+            with contextlib.suppress(OSError, Disconnected), Client(port, timeout=5) as client:
+                listed, queries = client.pipeline([("CLIENT", "LIST"), ("QUERY", "LIST")])
+                lines += [f"port {port}, queries {queries}:", listed.decode(errors="replace") if isinstance(listed, bytes) else str(listed)]
+        return "\n".join(lines)
+
     def start_copies(self, port):
         continuous = FULL and self.rng.random() < 0.6
         self.settings["continuous copies"] = continuous
@@ -107,6 +115,9 @@ class NodeWorld(World):
     def start_node(self, shards, name, port=None):
         return start_moon(shards=shards, io=self.settings["io"], appendonly="yes", folder=str(self.folder / name), port=port,
                           args=[*self.args, "--repl-send-module-types", "no"])  # Debian's redis-server has no modules.
+
+    def ports(self):
+        return [self.node.port]
 
     def connect(self, _):
         return Client(self.node.port, pid=self.node.pid)
@@ -195,8 +206,11 @@ class ClusterWorld(World):
         self.workspace = self.define(groups.serving(self.groups[0]).client())
         self.start_copies(self.cluster.nodes[0].port)
 
+    def ports(self):
+        return [node.port for node in self.cluster.nodes]
+
     def connect(self, rng):
-        return Client(rng.choice(self.cluster.nodes).port)
+        return Client(rng.choice(self.ports()))
 
     def kill(self):
         node = self.rng.choice(groups.in_sync(self.rng.choice(self.groups)))
