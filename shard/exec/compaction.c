@@ -37,15 +37,16 @@
 #define PAID_BYTES_MAX (UINT64_C(1) << 20)
 #define POOR_NS_PER_BYTE 4u /* A lap that takes longer to move a byte is mostly searching. */
 #define PROGRAM_BYTES (11u << 20)
+#define MARGIN_BYTES (4u << 20) /* for what is written before a cycle has had its effect */
 #define LITTLE_BYTES (128u << 10)
 #define STEP_BYTES (32u << 10)
 #define PROBES 8u /* Blocks of a run that tell whether it is worth scanning. */
 #define MOVES_AT_ONCE 8u
 /* Thresholds of waste_share(). */
-#define SHARE_TO_RELEASE 0.5
-#define SHARE_TO_START 0.65
-#define SHARE_TO_HURRY 0.75
-#define SHARE_TO_SPEND 0.85
+#define SHARE_TO_RELEASE 0.6
+#define SHARE_TO_START 0.75
+#define SHARE_TO_HURRY 0.85
+#define SHARE_TO_SPEND 0.95
 
 struct compaction_settings compaction_settings;
 
@@ -94,7 +95,8 @@ static double waste_share(const struct shard *s, struct resident r)
     uint64_t max = s->shared->maxmemory;
     if (max == 0 || r.bytes <= max) return 0;
     uint64_t taken = PROGRAM_BYTES + budget_limit((struct memory_use){.lasting = max}) / 4 * 5;
-    uint64_t least = max / 16 > 6u << 20 ? max / 16 : 6u << 20;
+    taken += MARGIN_BYTES;
+    uint64_t least = max / 18 > 6u << 20 ? max / 18 : 6u << 20;
     return (double)r.wasted / (double)(max / 4 > taken + least ? max / 4 - taken : least);
 }
 
