@@ -5,6 +5,7 @@
  * optimization: if a value is cold after all, the lookup reads it and blocks the shard. */
 #include <errno.h>
 
+#include "engines/queue/dead_letters.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/script.h"
@@ -145,6 +146,19 @@ static void survey_named_keys(struct survey *s, const struct request *rq, const 
     }
 }
 
+/* Pushing, taking and acknowledging messages never read the dead letters. */
+static void survey_dead_letters(struct survey *s, const struct cmd_spec *spec,
+                                const struct db_key *queue)
+{
+    struct conn *c = s->client->conn;
+    struct db_key dead;
+    if ((spec->flags & (CMD_DENYOOM | CMD_BLOCKING | CMD_SHRINKS)) || spec->group == NULL ||
+        strcmp(spec->group, "queue") != 0)
+        return;
+    struct exec x = {.key = *queue, .scratch = &c->worker->args};
+    if (queue_dead_key(&x, queue->name, &dead)) survey_key(c, s, &dead, true);
+}
+
 static void survey_request(struct conn *c, const struct request *rq, uint8_t db, struct survey *s)
 {
     struct worker *w = c->worker;
@@ -158,6 +172,7 @@ static void survey_request(struct conn *c, const struct request *rq, uint8_t db,
         struct db_key key = routed ? rq->key : db_key(db, name);
         key.db = db;
         survey_key(c, s, &key, reads);
+        if (rq->spec->acl & ACL_STREAM) survey_dead_letters(s, rq->spec, &key);
         if (reads && (links_are_followed(rq->spec, rq->argv, rq->argc) ||
                       (i == 0 && rq->spec->any_key != NULL &&
                        sort_has_patterns(rq->spec, rq->argv, rq->argc))))

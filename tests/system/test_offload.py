@@ -363,6 +363,13 @@ def test_keys_that_a_value_names_do_not_block_the_shard():
         assert c.call("TS.ADD", "raw", 11, 1) == 11
         assert count(c, "blocking_loads") == blocking
         assert c.call("TS.GET", "sums") == [0, b"7"]
+        q = Queue(c, "{q}").create("MAXDELIVERY", 1)
+        for dead in 1, 2:
+            pushed = q("PUSH", "n", dead)
+            assert q.ids("POP") == [pushed] and q("NACK", pushed) == 1
+            until_cold(c, "{q}::mq:dlq")
+            assert q("DLQLEN") == dead
+        assert count(c, "blocking_loads") == blocking
 
 
 def test_search_over_cold_hashes(c):
