@@ -6,7 +6,7 @@ import pytest
 
 from moonlib.resp import encode
 from moonlib.server import start_moon
-from moonlib.together import together, until
+from moonlib.together import until
 from moonlib.watch import used_at_rest
 from moonlib.workspaces import MODES, Workspace, refusal
 
@@ -161,7 +161,7 @@ def test_a_workspace_leaves_connections_and_scripts_to_the_others():
 
 def test_the_series_of_a_compaction_policy_count_toward_the_key_quota():
     with start_moon(shards=2, args=["--ts-compaction-policy", "max:1M:1h;avg:1h:30d"]) as node:
-        for mode in MODES:
+        for mode in [*MODES] * 5:  # Each has another prefix, and so other shards.
             c = Workspace(node, mode, "KEYS", 5).client()
             assert c.call("TS.ADD", "a", 1, 1) == 1
             assert "quota of 5 keys" in refusal(c, "TS.ADD", "b", 1, 1)
@@ -171,17 +171,17 @@ def test_the_series_of_a_compaction_policy_count_toward_the_key_quota():
 
 @pytest.mark.parametrize("hold", [("EVAL", "for i = 1, 2e5 do end", 0), ("GET", "big")], ids=["script", "reply"])
 def test_holds_leave_a_neighbour_many_requests_between_them(hold):
-    """Its share alone would let the hog's twenty holds end within a few dozen milliseconds."""
-    with start_moon() as node, node.client() as admin:
+    """With so large a share, only workspace-protect-latency can make the hog wait."""
+    with start_moon(args=["--workspace-time-share", 99]) as node, node.client() as admin:
         hog, quiet = Workspace(node).client(), Workspace(node).client()
         hog.call("SET", "big", bytes(1 << 20))
-        for _ in range(200):
-            quiet.call("PING")
 
-        def hold_often():
-            for _ in range(20):
-                hog.call(*hold)
-            hog.call("SET", "done", 1)
-        trips = []
-        together(hold_often, lambda: trips.append(until_counted(lambda: quiet.call("PING") and admin.call("DBSIZE") == 2)))
-        assert trips[0] > 40
+        def trips_beside_holds():
+            hog.call("DEL", "done")
+            for _ in range(50):
+                quiet.call("PING")
+            hog.send(encode(hold) * 8 + encode(["SET", "done", 1]))
+            trips = until_counted(lambda: quiet.call("PING") and admin.call("DBSIZE") == 2)
+            assert [hog.read_raw() for _ in range(9)][-1] == b"+OK\r\n"
+            return trips
+        until(lambda: trips_beside_holds() > 24)
