@@ -54,10 +54,9 @@ static struct bytes destination_of(const struct policy_rule *r, struct bytes key
 static uint32_t name_destinations(const struct cmd_spec *spec, struct bytes key,
                                   struct arena *arena, struct bytes **names_out)
 {
-    /* A workspace with a quota has copies of the specs, whose `run` is its own. */
-    struct bytes name = bytes_of(spec->name);
-    if (!bytes_is(name, "TS.ADD") && !bytes_is(name, "TS.INCRBY") && !bytes_is(name, "TS.DECRBY"))
-        return 0;
+    /* Among the linked commands, only those that add one sample are fast and need memory. `run`
+     * cannot tell them, because a workspace with a quota replaces it. */
+    if (!(spec->flags & CMD_FAST) || !(spec->flags & CMD_DENYOOM)) return 0;
     *names_out = arena_alloc(arena, policy.count * sizeof **names_out);
     for (uint32_t i = 0; i < policy.count; i++)
         (*names_out)[i] = destination_of(&policy.rules[i], key, arena);

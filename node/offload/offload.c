@@ -152,9 +152,12 @@ static void survey_dead_letters(struct survey *s, const struct cmd_spec *spec,
 {
     struct conn *c = s->client->conn;
     struct db_key dead;
-    if ((spec->flags & (CMD_DENYOOM | CMD_BLOCKING | CMD_SHRINKS)) || spec->group == NULL ||
-        strcmp(spec->group, "queue") != 0)
+    uint32_t shard = slot_shard(queue->slot, c->worker->shard.count);
+    if ((spec->flags & (CMD_DENYOOM | CMD_BLOCKING | CMD_SHRINKS)) ||
+        (shard != c->worker->index && !borrow__take(c->worker, shard)))
         return;
+    const struct record *r = db_peek(node.workers[shard]->shard.ks, queue);
+    if (r == NULL || record_type(r) != queue_type.id) return;
     struct exec x = {.key = *queue, .scratch = &c->worker->args};
     if (queue_dead_key(&x, queue->name, &dead)) survey_key(c, s, &dead, true);
 }
