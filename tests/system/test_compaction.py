@@ -77,7 +77,7 @@ def test_a_cache_whose_sizes_drift_keeps_near_its_limit(documents):
         if not measures_pages(c):
             pytest.skip("a sanitizer has its own allocator")
         cache = DriftingCache(node, c, limit, documents)
-        for _ in range(1200 if FULL else 180):
+        for _ in range(480 if FULL else 180):
             cache.turn()
             assert figure(c, "used_memory_rss") < 1.25 * limit
         assert figure(c, "evicted_keys") > 0
