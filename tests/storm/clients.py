@@ -69,7 +69,7 @@ class StormClient(threading.Thread):
                 replies.append(value_of(self.connection.read_raw()))
         except (Disconnected, OSError):
             assert time.monotonic() - began < HANG_SECONDS, \
-                f"no answer to request {len(replies)} of {requests!r:.3000}\n{self.world.describe_clients()}"
+                f"no answer to request {len(replies)} of {requests!r:.3000} after {replies!r:.3000}\n{self.world.describe_clients()}"
             raise
         return replies
 
