@@ -438,6 +438,8 @@ static void run_in_multi(struct worker *w, struct queued *q)
     }
     c->commands++;
     w->running = c;
+    /* An earlier EXEC may have set this after its own turn, while it waited for a query. */
+    c->flags &= ~(uint32_t)CONN_RAN;
     if (spec != NULL) c->last_spec = spec;
     if (c->flags & CONN_TXN) {
         if (admit_passes(ADMIT_TXN, c, &q->rq)) place(w, c, &q->rq);
@@ -452,7 +454,6 @@ static void run_in_multi(struct worker *w, struct queued *q)
         c->commands--;
         return;
     }
-    c->flags &= ~(uint32_t)CONN_RAN;
     c->consumed = q->end;
 }
 

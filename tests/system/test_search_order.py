@@ -200,3 +200,11 @@ def test_a_long_reply_is_the_same_as_its_short_pages(c):
     c.call("HSET", "d2000", "status", "OPEN")
     rest, cursor = c.call("FT.CURSOR", "READ", "i", cursor)
     assert ([row[:4] for row in first[1:] + rest[1:]], cursor) == ([row[:4] for row in pages], 0)
+
+
+def test_a_request_that_must_wait_is_not_dropped_after_an_exec_that_waited_for_its_query():
+    with start_cluster(2, 0, args=["--cluster-mode", "proxy"]) as cluster, cluster.nodes[0].client() as c:
+        c.call("FT.CREATE", "i", *SCHEMA)
+        assert multi(c, ("FT.SEARCH", "i", "word"), ("FT.SEARCH", "i", "word"), ("FT.SEARCH", "i", "word")) == [[0]] * 3
+        replies = c.pipeline([("CLIENT", "PAUSE", 200, "WRITE"), ("TXN", "BEGIN"), ("SET", "b", 1), ("TXN", "COMMIT"), ("GET", "b")])
+        assert replies == [b"OK"] * 4 + [b"1"]
