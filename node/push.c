@@ -17,7 +17,7 @@ struct push {
     uint8_t body[];
 };
 
-_Atomic uint64_t push_channels;
+_Atomic uint64_t push_channels, push_prefixes;
 
 /* ---- Creating pushes */
 

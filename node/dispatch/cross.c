@@ -9,6 +9,7 @@
 #include "node/dispatch/commit_wait.h"
 #include "node/dispatch/multishard_priv.h"
 #include "node/push.h"
+#include "shard/exec/evict.h"
 
 /* Stalls c until a lagging shard has caught up. That shard takes in no requests until then, so
  * the answer to an empty probe resumes c. */
@@ -187,6 +188,28 @@ void cross_leave_all(struct worker *w)
     assert(workers_are_paused());
     cross_end(&w->cross);
     barrier_end();
+}
+
+/* A cache can stay at its limit for good, so the pauses of all shards must be rare. */
+#define EVICT_NOW_EVERY_MS 100u
+
+bool dispatch_evict_now(struct worker *w)
+{
+    static _Atomic uint64_t next_ms;
+    uint64_t now_ms = reactor_mono_ms(&w->shard.reactor);
+    if (now_ms < next_ms || w->hold.on || node_is_busy() || !shard_node_must_evict(&w->shard))
+        return false;
+    next_ms = now_ms + EVICT_NOW_EVERY_MS;
+    if (!cross_take_all(w)) return true;
+    shard_evict_everywhere(&w->shard);
+    dispatch_flush_feed();
+    EACH_SHARD (i, shards_all() & ~shard_bit(w->index))
+        shard_end_iteration(&node.workers[i]->shard);
+    /* A paused thread would send its pushes only at the end of its iteration. */
+    EACH_SHARD (i, w->hold.paused)
+        if (push_waits(node.workers[i])) dispatch__publish_for(node.workers[i]);
+    cross_leave_all(w);
+    return true;
 }
 
 /* ---- Running one command on held shards */

@@ -75,6 +75,10 @@ extern struct script_host script_host;
  * shutting down. */
 MUST_CHECK bool cross_take_all(struct worker *w);
 void cross_leave_all(struct worker *w);
+/* If the node is above maxmemory, pauses all shards, evicts on each for one slice, and sends the
+ * resulting pushes. It does so at most ten times a second. Returns true if it did; other
+ * threads may then have worked on w's shard. Call it between two commands. */
+MUST_CHECK bool dispatch_evict_now(struct worker *w);
 /* Runs any data command on held shards, according to its spread. Scripts use it too. */
 void multi_run_spread(struct cross *s, const struct request *rq, struct reply *reply);
 bool script_run_here(struct shard *s, const struct request *rq, struct reply *reply);

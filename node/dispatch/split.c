@@ -4,6 +4,7 @@
 #include "node/config/config.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/multishard_priv.h"
+#include "node/push.h"
 
 void split__count(struct worker *w, const struct request *rq, struct deal *d)
 {
@@ -82,6 +83,14 @@ static bool runs_in_place(struct worker *w, const struct request *rq, const stru
     return rq->argc <= IN_PLACE_ARGS_MAX && borrow__take_all(w, d->shards);
 }
 
+/* A BCAST client gets the keys of one write in one invalidation. Parts that run on their shards'
+ * own threads would each send theirs, so the write must run on held shards. */
+static bool is_broadcast(const struct request *rq, const struct deal *d)
+{
+    return unlikely(atomic_load_explicit(&push_prefixes, memory_order_relaxed) != 0) &&
+           (rq->spec->flags & CMD_WRITE) && d->used > 1;
+}
+
 bool split__keys(struct worker *w, struct conn *c, struct request *rq, uint32_t *shard_out)
 {
     assert_slow(c->gathers_count <= c->txns);
@@ -102,7 +111,7 @@ bool split__keys(struct worker *w, struct conn *c, struct request *rq, uint32_t 
         dispatch__stall(w, c, CONN_WAIT_ORDER);
         return true;
     }
-    if (c->pends_count == 0 && runs_in_place(w, rq, &d)) {
+    if (is_broadcast(rq, &d) || (c->pends_count == 0 && runs_in_place(w, rq, &d))) {
         cross__dispatch(w, c, rq, d.shards);
         return true;
     }

@@ -67,6 +67,11 @@ static struct shelf *shelf_of(enum channel_kind kind, uint64_t hash)
 }
 static_assert(SHELVES == 1u << (64 - 60), "the hash has a shelf");
 
+static _Atomic uint64_t *count_for_dispatch(enum channel_kind kind)
+{
+    return kind == CHANNEL_KEYS ? &push_prefixes : &push_channels;
+}
+
 static bool enter(enum channel_kind kind, uint64_t hash, struct bytes name, uint32_t worker)
 {
     struct shelf *s = shelf_of(kind, hash);
@@ -74,7 +79,7 @@ static bool enter(enum channel_kind kind, uint64_t hash, struct bytes name, uint
     struct page *p = open_name(&s->names, kind, hash, name);
     if (p != NULL) {
         if (p->who.count == 0) atomic_fetch_add_explicit(&totals[kind], 1, memory_order_seq_cst);
-        if (p->who.count == 0 && kind != CHANNEL_KEYS) atomic_fetch_add(&push_channels, 1);
+        if (p->who.count == 0) atomic_fetch_add(count_for_dispatch(kind), 1);
         if (!idset_add(&p->who, worker + 1, 1)) idset_find(&p->who, worker + 1)->with++;
     }
     (void)pthread_rwlock_unlock(&s->lock);
@@ -90,7 +95,7 @@ static void strike(enum channel_kind kind, const struct page *mine, uint32_t wor
     if (p->who.count == 0) {
         close_name(&s->names, kind, p);
         atomic_fetch_sub_explicit(&totals[kind], 1, memory_order_relaxed);
-        if (kind != CHANNEL_KEYS) atomic_fetch_sub(&push_channels, 1);
+        atomic_fetch_sub(count_for_dispatch(kind), 1);
     }
     (void)pthread_rwlock_unlock(&s->lock);
 }

@@ -23,6 +23,9 @@ struct trackings { /* Per-worker state. */
     bool flushed;    /* A database was flushed. */
     struct tracked_old old;
     struct task free_task;
+    /* See sender_for(). `sender` is valid while worker.txids equals `sender_txids`. */
+    struct worker *sender;
+    uint64_t sender_txids;
 };
 struct changed {
     uint64_t by;
@@ -87,6 +90,22 @@ static void tell_flushed(struct worker *w)
         worker_tell(w, i, hear_flushed, bytes_view(NULL, 0));
 }
 
+/* Returns the worker that sends a BCAST change of w's shard. All changes of a transaction on held
+ * shards leave through one worker, so that they arrive together. That worker's WAL is part of
+ * the transaction, so the changes still wait until all of it is safe. */
+static struct worker *sender_for(struct worker *w)
+{
+    struct worker *self = worker_self();
+    if (!self->hold.on || !w->shard.tx.admitted) return w;
+    /* Such a script began on one shard, and may have changed keys there before it took others. */
+    if (self->cross.inside) return node.workers[self->cross.home->index];
+    struct trackings *t = trackings_of(self);
+    if (t->sender == NULL || t->sender_txids != self->txids || !worker_is_held(t->sender))
+        t->sender = w;
+    t->sender_txids = self->txids;
+    return t->sender;
+}
+
 static void on_change(void *ctx, const struct db_key *key)
 {
     struct worker *w = ctx; /* The worker of the key's shard, which may not be this thread's. */
@@ -97,7 +116,7 @@ static void on_change(void *ctx, const struct db_key *key)
     }
     uint64_t by = who_runs(worker_self()).id;
     tracked_changed(w, key->hash, key->name, by);
-    if (unlikely(channels_total(CHANNEL_KEYS) > 0)) tell_prefixes(w, key->name, by);
+    if (unlikely(channels_total(CHANNEL_KEYS) > 0)) tell_prefixes(sender_for(w), key->name, by);
 }
 
 void tracking_listen(struct worker *w)
@@ -431,13 +450,31 @@ static bool may_keep(const struct conn *c, struct tracking *t, const struct requ
     return !said || !(t->how & TRACKING_CACHING_NO);
 }
 
+/* True if keys were evicted to pay for c's last write, and c must wait one iteration for their
+ * invalidations. As in Redis, these then precede the reply to its next request. */
+static bool waits_for_eviction(struct conn *c, struct tracking *t, const struct request *rq)
+{
+    struct worker *w = c->worker;
+    bool has_written = t->wrote_in_batch != 0 && t->wrote_in_batch != w->batch_id;
+    if (has_written) t->wrote_in_batch = 0;
+    if (has_written && c->pends_count == 0 && dispatch_evict_now(w)) {
+        c->skip_batch = w->batch_id;
+        return true;
+    }
+    if ((rq->spec->flags & (CMD_WRITE | CMD_MAY_REPLICATE)) || (c->flags & CONN_MULTI))
+        t->wrote_in_batch = w->batch_id;
+    return false;
+}
+
 /* Records the keys that a request reads. Returns false if it must first wait for earlier
  * requests. */
 static bool admit(struct conn *c, struct request *rq)
 {
     struct worker *w = c->worker;
     struct tracking *t = tracking_of(c);
-    if (t == NULL || (t->how & TRACKING_BCAST)) return true;
+    if (t == NULL) return true;
+    if (waits_for_eviction(c, t, rq)) return false;
+    if (t->how & TRACKING_BCAST) return true;
     bool keeps = may_keep(c, t, rq);
     /* A queued command is recorded at EXEC. */
     if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return true;

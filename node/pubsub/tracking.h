@@ -21,6 +21,7 @@ struct tracking { /* Per-connection state, which exists only while tracking is o
     struct for_conn to; /* The REDIRECT target. Its id is 0 if there is none. */
     /* CLIENT CACHING applies to the request after this value of conn.commands. */
     uint64_t caching_at;
+    uint64_t wrote_in_batch; /* The worker.batch_id of the last write, or 0. */
 };
 static inline struct tracking *tracking_of(const struct conn *c)
 {

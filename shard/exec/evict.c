@@ -661,6 +661,27 @@ bool shard_make_room(struct shard *s)
     return !s->evict->starved || wake_others(s);
 }
 
+bool shard_node_must_evict(const struct shard *s)
+{
+    uint64_t max = atomic_load_explicit(&s->shared->maxmemory, memory_order_relaxed);
+    if (max == 0 || !policy_may_evict(s)) return false;
+    int64_t used = (int64_t)(budget_use().lasting + memory_budget.resting_work);
+    return used - s->shared->freeing > (int64_t)max;
+}
+
+void shard_evict_everywhere(const struct shard *any)
+{
+    /* Only the shard that was written to knows that the excess is owed, so all weigh first. */
+    for (uint32_t i = 0; i < any->count; i++)
+        weigh(any->shared->shards[i]);
+    for (uint32_t i = 0; i < any->count; i++) {
+        struct shard *s = any->shared->shards[i];
+        weigh(s);
+        if (s->pressure == PRESSURE_EVICTS && may_evict(s) && s->evict->over > 0)
+            (void)evict_for(s, s->evict->slice_ns, 0);
+    }
+}
+
 static bool evict_run(struct task *t, uint32_t budget_us)
 {
     struct shard *s = container_of(t, struct evict, task)->owner;

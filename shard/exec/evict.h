@@ -1,5 +1,5 @@
-/* shard/exec/evict.h: eviction by workspace. These functions run on the thread that holds the
- * shard's run token. */
+/* shard/exec/evict.h: eviction by workspace, and on all shards at once. These functions run on
+ * the thread that holds the shard's run token. */
 #ifndef MOON_EXEC_EVICT_H
 #define MOON_EXEC_EVICT_H
 
@@ -22,5 +22,10 @@ void shard_note_overdrawn(struct shard *s, struct bytes scope, shard_overdrawn *
 /* Marks the start and end of a write by a workspace that has a quota. The write may exceed the
  * quota, so other shards do not evict their keys to make room for it yet. */
 void shard_note_tenant_write(struct shard *s, bool runs);
+
+/* True if the node is above maxmemory and its policy may evict. */
+bool shard_node_must_evict(const struct shard *s);
+/* Lets every shard of the node evict for one slice. The caller holds all of them. */
+void shard_evict_everywhere(const struct shard *any);
 
 #endif

@@ -182,3 +182,45 @@ def test_told_behind_the_reply(node):
         other.call("RPUSH", "{t}from", "x")
         assert c.read_raw() == b"$1\r\nx\r\n"
         assert parse(c.read_raw()).held[1].held[0].held == b"{t}to"
+
+
+def invalidated(client):
+    """Reads one invalidation, and returns its keys."""
+    return [key.held for key in parse(client.read_raw()).held[1].held]
+
+
+SPREAD = sorted(b"%s:%d" % (prefix, i) for prefix in (b"a", b"b") for i in range(200))
+SET_ALL = "for _, key in ipairs(%s) do redis.call('SET', key, 1) end"
+SPREAD_WRITES = {
+    "MSET": [["MSET", *[word for key in SPREAD for word in (key, 1)]]],
+    "DEL": [["DEL", *SPREAD]],
+    "EXEC": [["MULTI"], *[["SET", key, 1] for key in SPREAD], ["EXEC"]],
+    "script": [["EVAL", SET_ALL % "KEYS", len(SPREAD), *SPREAD]],
+    "script with undeclared keys": [["EVAL", SET_ALL % "ARGV", 0, *SPREAD]],
+    "TXN": [["TXN", "BEGIN"], *[["SET", key, 1] for key in SPREAD], ["TXN", "COMMIT"]],
+}
+
+
+@pytest.mark.parametrize("fsync", ("everysec", "always"))
+def test_bcast_gets_one_invalidation_per_prefix_from_all_shards(fsync):
+    with start_moon(shards=4, appendonly="yes", args=["--appendfsync", fsync, "--shard-threads", "all"]) as node:
+        with node.client(resp=3) as told, node.client() as writer:
+            told.call("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "a", "PREFIX", "b")
+            for name, commands in SPREAD_WRITES.items():
+                writer.pipeline(commands)
+                assert [invalidated(told), invalidated(told)] == [SPREAD[:200], SPREAD[200:]], name
+
+
+def test_eviction_on_another_shard_is_told_before_the_next_reply():
+    with start_moon(shards=4, args=["--maxmemory-policy", "volatile-random"]) as node, node.client(resp=3) as c, node.client() as control:
+        keys = [b"k%d" % i for i in range(8)]
+        c.call("CLIENT", "TRACKING", "ON")
+        for key in keys:
+            c.call("SETEX", key, 10000, "x")
+            c.call("GET", key)
+        control.call("CONFIG", "SET", "maxmemory", info(control, "used_memory") + (1 << 20))
+        c.send(encode(["SETBIT", "big", 64 << 20, 0]))
+        assert c.read_raw() == b":0\r\n"
+        c.send(encode(["GETBIT", "big", 0]))
+        assert sorted(key for _ in keys for key in invalidated(c)) == keys
+        assert c.read_raw() == b":0\r\n"
