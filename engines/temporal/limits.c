@@ -54,10 +54,7 @@ static bool writes_retained_key(const struct history *h, const struct request *r
 static bool copies_from_disk(const struct history *h, const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
-    bool flushes_slots = spec->opcode == OP_NONE && (spec->flags & CMD_WRITE) &&
-                         (spec->acl & ACL_KEYSPACE) && spec->keys.first == 0 &&
-                         spec->key_specs_count == 0;
-    uint32_t op = flushes_slots ? OP_FLUSHDB : spec->opcode;
+    uint32_t op = spec->traits & TRAIT_FLUSHES_SLOTS ? OP_FLUSHDB : spec->opcode;
     if ((op != OP_FLUSHALL && op != OP_FLUSHDB && op != OP_SWAPDB) ||
         (rq->access & ACCESS_SCOPED) || db_tier(h->shard->ks) == NULL ||
         h->shard->shared->maxmemory == 0)

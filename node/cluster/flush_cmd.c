@@ -162,7 +162,7 @@ static void run_flushslot(struct exec *x)
 
 // clang-format off
 #define FLUSHES(more) .flags = CMD_WRITE | CMD_SHRINKS | CMD_NO_VALUE | CMD_NOSCRIPT | (more), .acl = ACL_KEYSPACE | ACL_DANGEROUS, .preset = PRESET_ADMIN, \
-    .temporal = HISTORY_RECORDED, .complexity = "O(N), N the number of keys in the slots"
+    .traits = TRAIT_FLUSHES_SLOTS, .temporal = HISTORY_RECORDED, .complexity = "O(N), N the number of keys in the slots"
 static const struct cmd_spec subs[] = {
     {.name = "FLUSHSLOT", .run = run_flushslot, .arity = -3, FLUSHES(CMD_ADMIN | CMD_NO_ASYNC_LOADING), .spread = SPREAD_EVERY_OK, .group = "cluster", .since = "9.0.0",
      .summary = "Deletes the keys of a slot of this node.", .syntax = "slot [ASYNC | SYNC]"},

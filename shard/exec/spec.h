@@ -273,6 +273,7 @@ enum cmd_trait {
     TRAIT_TTL_OPTIONS = 1u << 22, /* The TTL is relative with EX or PX, and absolute with ABSTTL. */
     TRAIT_TIME_OPTION = 1u << 23, /* The TIME option gives the time at which the command ran. */
     TRAIT_REPLIES_LINES = 1u << 24, /* The command replies its text as an array of lines. */
+    TRAIT_FLUSHES_SLOTS = 1u << 25, /* The command deletes all keys of some slots: SFLUSH. */
     /* The command replies one element per key, so a proxy may split it like MGET. */
     TRAIT_REPLIES_BY_KEY = 1u << 30,
 };
