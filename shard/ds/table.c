@@ -24,6 +24,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/ds/compact.h"
+#include "shard/ds/table_join.h"
 
 #define BUCKET_BYTES sizeof(struct table_bucket)
 #define SEGMENT_BUCKETS (1u << TABLE__SEGMENT_SHIFT)
@@ -559,6 +560,38 @@ void table_bucket_each(const struct table *t, uint32_t home_index,
         for (uint32_t e = 0; e < used; e++)
             each(ctx, table__entry_item(b->entry[e]));
     }
+}
+
+bool table_can_join(const struct table *b)
+{
+    return b->buckets <= UINT32_C(1) << STORED_HASH_BITS;
+}
+
+HOT_INLINE bool join_entry(uint64_t entry, uint8_t tag, const struct table *t, table_pair_fn *each,
+                           void *ctx)
+{
+    const struct table_bucket *b =
+        table__bucket(t, table__index(t, entry >> 48 | (uint64_t)tag << 16));
+    for (; b != NULL; b = table__next(b)) {
+        for (uint32_t m = table__match(b, tag); m != 0; m &= m - 1) {
+            uint64_t other = b->entry[__builtin_ctz(m)];
+            if (other >> 48 != entry >> 48 || other == 0) continue;
+            if (!each(ctx, table__entry_item(entry), table__entry_item(other))) return false;
+        }
+    }
+    return true;
+}
+
+bool table_join(const struct table *a, const struct table *b, table_pair_fn *each, void *ctx)
+{
+    assert(table_can_join(b));
+    const struct table probed = *b; /* A copy stays in registers across the calls of `each`. */
+    if (a->count == 0 || b->count == 0) return true;
+    for (uint32_t i = 0; i < a->buckets; i++)
+        for (const struct table_bucket *at = table__bucket(a, i); at != NULL; at = table__next(at))
+            for (uint32_t e = 0, used = bucket_used(at); e < used; e++)
+                if (!join_entry(at->entry[e], at->tag[e], &probed, each, ctx)) return false;
+    return true;
 }
 
 static void move_segment(struct table *t, uint32_t segment)

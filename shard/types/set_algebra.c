@@ -8,6 +8,7 @@
 #include <stdlib.h>
 
 #include "shard/ds/intset.h"
+#include "shard/ds/table_join.h"
 #include "shard/types/set_batch_priv.h"
 #include "shard/types/set_gather.h"
 #include "shard/types/value.h"
@@ -186,13 +187,78 @@ static void tell_gathered(const struct gather *g, const struct set_sink *sink)
 
 /* ---- intersection */
 
+/* Two tables of similar size are joined: both are read nearly in order, and only the members that
+ * are probably in both are looked at. In a much larger table, prefetched look-ups are faster. */
+#define JOIN_RATIO_MAX 8u
+
+struct joining {
+    const void *pairs[BATCH][2];
+    uint32_t count;
+    struct batch batch;
+    struct batch_indexes indexes;
+    const struct record *const *others; /* The sets after the two that are joined. */
+    uint32_t others_count;
+    const struct set_sink *sink;
+};
+
+static bool tell_pairs(struct joining *j)
+{
+    struct batch *b = &j->batch;
+    b->count = 0;
+    for (uint32_t i = 0; i < j->count; i++) {
+        struct bytes member = set_node_member(j->pairs[i][0]);
+        if (!bytes_equal(member, set_node_member(j->pairs[i][1]))) continue;
+        set_member_of(&b->members[b->count], member);
+        b->scores[b->count] = 1;
+        b->left[b->count] = (uint8_t)b->count;
+        b->count++;
+    }
+    j->count = 0;
+    for (uint32_t i = 0; i < j->others_count && b->count > 0; i++)
+        filter(b, &j->indexes, i, j->others[i], true);
+    return batch_tell(b, j->sink);
+}
+
+static bool add_pair(void *ctx, const void *of_a, const void *of_b)
+{
+    struct joining *j = ctx;
+    __builtin_prefetch(j->pairs[j->count][0] = of_a);
+    __builtin_prefetch(j->pairs[j->count][1] = of_b);
+    return ++j->count < BATCH || tell_pairs(j);
+}
+
+static const struct table *table_of(const struct record *r)
+{
+    struct set_iter it;
+    if (record_encoding(r) != ENC_HASHTABLE) return NULL;
+    set_iter_start(r, &it);
+    return it.window.table;
+}
+
+/* Returns false, with nothing done, if the two smallest sets do not suit a join. */
+static bool join(const struct record *const *sets, uint32_t count, const struct set_sink *sink)
+{
+    const struct table *a = table_of(sets[0]), *b = table_of(sets[1]);
+    if (a == NULL || b == NULL || b->count / JOIN_RATIO_MAX > a->count || !table_can_join(b))
+        return false;
+    struct joining j UNINITIALIZED;
+    j.count = 0;
+    j.others = sets + 2;
+    j.others_count = count - 2;
+    j.sink = sink;
+    for (uint32_t i = 0; i < j.others_count && i < BATCH_INDEXES; i++)
+        batch_index(&j.indexes, i, j.others[i], a->count);
+    if (table_join(a, b, add_pair, &j)) (void)tell_pairs(&j);
+    return true;
+}
+
 void set_inter(const struct record **sets, uint32_t count, const struct set_sink *sink)
 {
     assert(count > 0);
     for (uint32_t i = 0; i < count; i++)
         if (sets[i] == NULL) return;
     count = arrange(sets, count, by_len);
-    (void)walk(sets[0], sets + 1, count - 1, true, sink);
+    if (count < 2 || !join(sets, count, sink)) (void)walk(sets[0], sets + 1, count - 1, true, sink);
 }
 
 /* ---- union */
