@@ -29,6 +29,8 @@
 #define FIRST_GROWS_AT 85u
 #define GROWS_AT 70u
 #define SHRINKS_AT 55u
+/* With this much serial work, further threads would mostly wait for each other. */
+#define SERIAL_MAX 55u
 
 enum trend { STEADY, GROWS, SHRINKS, FUTILE, UNEVEN };
 
@@ -40,14 +42,15 @@ static struct {
     uint64_t looked_ns, trend_ns, futile_until_ns;
     enum trend trend;
     uint64_t cpu_ns[SHARDS_MAX], work_ns[SHARDS_MAX], waited_ns[SHARDS_MAX];
+    uint64_t held_ns[SHARDS_MAX], roamed_ns[SHARDS_MAX];
 } load;
 
 /* ---- Deciding how many workers have clients */
 
 /* Load of the active workers, in percent of one thread's time. Waiting for other shards does not
- * count as work. */
+ * count as work. `serial` is the work during which other threads could have done nothing. */
 struct usage {
-    uint64_t work, waiting, most, least;
+    uint64_t work, waiting, serial, most, least;
     uint32_t busiest;
 };
 
@@ -56,6 +59,18 @@ static uint64_t percent_since(uint64_t *last_ns, uint64_t now_ns, uint64_t elaps
     uint64_t percent = (now_ns - *last_ns) * 100 / elapsed_ns;
     *last_ns = now_ns;
     return percent;
+}
+
+/* Returns the share of time for which w kept all other shards held, on average, or had the one
+ * right to roam (script.c). */
+static uint64_t serial_percent(const struct worker *w, uint64_t elapsed_ns)
+{
+    uint64_t others = node.shards > 1 ? node.shards - 1 : 1;
+    uint64_t held_ns = clock_ticks_to_ns(stat_get(&w->hold.extra_ticks)) / others;
+    uint64_t roamed_ns = clock_ticks_to_ns(stat_get(&w->script.right_ticks));
+    uint64_t held = percent_since(&load.held_ns[w->index], held_ns, elapsed_ns);
+    uint64_t roamed = percent_since(&load.roamed_ns[w->index], roamed_ns, elapsed_ns);
+    return held > roamed ? held : roamed;
 }
 
 /* CPU time omits waiting for a CPU, and time in the event loop omits the kernel's socket work.
@@ -72,6 +87,7 @@ static struct usage measure(uint32_t active, uint64_t elapsed_ns)
         uint64_t cpu = percent_since(&load.cpu_ns[i], stat_get(&r->cpu_read_ns), elapsed_ns);
         uint64_t work = percent_since(&load.work_ns[i], work_ns, elapsed_ns);
         uint64_t waiting = percent_since(&load.waited_ns[i], waited_ns, elapsed_ns);
+        u.serial += serial_percent(w, elapsed_ns);
         uint64_t all = cpu > work ? cpu : work;
         if (i >= active) continue;
         if (waiting > all) waiting = all;
@@ -94,7 +110,8 @@ static enum trend trend_of(const struct usage *u, uint32_t active)
     uint32_t half = (active + 1) / 2;
     if (active > most_active() || (active > 1 && u->work < half * SHRINKS_AT)) return SHRINKS;
     if (active > 1 && u->work < half * 110 && u->waiting > u->work / 2) return FUTILE;
-    if (active < most_active() && u->work >= active * (active == 1 ? FIRST_GROWS_AT : GROWS_AT))
+    if (active < most_active() && u->serial < SERIAL_MAX &&
+        u->work >= active * (active == 1 ? FIRST_GROWS_AT : GROWS_AT))
         return GROWS;
     return u->most >= FIRST_GROWS_AT && u->least < u->most / 3 ? UNEVEN : STEADY;
 }

@@ -106,8 +106,9 @@ void borrow__run_waiter(struct worker *w, uint32_t shard, const struct request *
     borrow__leave(w, owner, own);
 }
 
-void borrow__reply_on_commit(struct worker *w, struct conn *c, const struct shard *owner,
-                             struct reply *reply, size_t start)
+__attribute__((noinline)) void borrow__reply_on_commit(struct worker *w, struct conn *c,
+                                                       const struct shard *owner,
+                                                       struct reply *reply, size_t start)
 {
     struct commit_wait hold = {.shards = 0};
     commit_wait_add(&hold, owner);
@@ -175,11 +176,28 @@ void borrow__give_back_all(struct worker *w)
     }
 }
 
+/* True if a borrowed shard may have clients, or some thread waits for its token. */
+static bool is_missed(const struct worker *w)
+{
+    if (atomic_load_explicit(&node.active, memory_order_relaxed) > 1) return true;
+    EACH_SHARD (i, w->borrowed) {
+        const struct reactor *r = &node.workers[i]->shard.reactor;
+        if (reactor_is_wanted(r) || atomic_load_explicit(&r->reclaims, memory_order_relaxed))
+            return true;
+    }
+    return false;
+}
+
+/* Giving a shard back costs a write of its WAL. So shards that nobody misses stay borrowed for as
+ * long as an iteration may take, and a pipeline of scripts shares those writes. */
 void borrow_give_back_in_time(struct worker *w)
 {
     assert(w->borrowed != 0);
-    if (clock_ticks_to_ns(w->shard.ticks - w->borrowed_ticks) > HOLD_NS_MAX)
+    uint64_t held_ns = clock_ticks_to_ns(w->shard.ticks - w->borrowed_ticks);
+    if (held_ns <= HOLD_NS_MAX)
+        worker_due_by(w, w->borrowed_ticks + HOLD_NS_MAX);
+    else if (held_ns > ITERATION_BUDGET_US * UINT64_C(1000) || is_missed(w))
         borrow__give_back_all(w);
     else
-        worker_due_by(w, w->borrowed_ticks + HOLD_NS_MAX);
+        worker_due_by(w, w->shard.ticks);
 }
