@@ -324,6 +324,19 @@ static void count_rows(void)
     assert(rows_count <= UINT16_MAX);
 }
 
+static void note_simple_calls(struct cmd_spec *spec)
+{
+    const uint32_t special =
+        CMD_PROTECTED | CMD_NEEDS_ID | CMD_NEEDS_FIELDS | CMD_MOVABLE_KEYS | CMD_LINKED;
+    uint32_t least = (uint32_t)(spec->arity < 0 ? -spec->arity : spec->arity);
+    if (spec->spread != SPREAD_KEY || (spec->flags & special) || spec->subs != NULL ||
+        spec->keys.first <= 0 || spec->keys.first != spec->keys.last ||
+        (uint32_t)spec->keys.first >= least)
+        return;
+    spec->simple_argc.first = least;
+    spec->simple_argc.count = spec->arity < 0 ? UINT32_MAX - least : 1;
+}
+
 static void copy_rows(void)
 {
     count_rows();
@@ -346,6 +359,7 @@ static void copy_rows(void)
     for (uint32_t i = 0; i < rows_count; i++) {
         rows[i].id = (uint16_t)i;
         spec_apply_preset(&rows[i]);
+        note_simple_calls(&rows[i]);
     }
 }
 

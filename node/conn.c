@@ -416,90 +416,96 @@ void conn__hear_end(struct conn *c)
     on_close(&c->stream, 0);
 }
 
-static struct queued *queue(struct worker *w, struct conn *c)
+/* Finds a request's command and addresses its first key. */
+HOT_INLINE void prepare(struct worker *w, const struct conn *c, struct request *rq,
+                        const struct resp_request *in)
 {
-    struct queued *q = &w->batch[w->batch_count++];
-    q->conn = c;
-    q->bad = NULL;
-    q->end = c->parsed;
-    q->rq.argc = 0;
-    q->rq.spec = NULL;
-    q->rq.access = 0;
-    return q;
-}
-
-__attribute__((flatten)) static inline void prepare(struct worker *w, struct conn *c,
-                                                    struct queued *q, const struct resp_request *in)
-{
-    struct request *rq = &q->rq;
-    rq->argv = in->argv;
-    rq->argc = in->argc;
-    rq->wire_bytes = (uint32_t)(in->wire_bytes > UINT32_MAX ? UINT32_MAX : in->wire_bytes);
-    rq->key.slot = 0;
-    const struct cmd_spec *spec = commands_find(in->argv[0]);
+    const struct cmd_spec *spec = likely(in->argc > 0) ? commands_find(in->argv[0]) : NULL;
     if (spec != NULL && unlikely(spec->subs != NULL) && in->argc > 1) {
         const struct cmd_spec *sub = commands_find_sub(spec, in->argv[1]);
         if (sub != NULL) spec = sub;
     }
     rq->spec = spec;
-    if (spec == NULL || spec->keys.first <= 0 || (uint32_t)spec->keys.first >= in->argc) return;
+    rq->argv = in->argv;
+    rq->argc = in->argc;
+    rq->wire_bytes = (uint32_t)(in->wire_bytes > UINT32_MAX ? UINT32_MAX : in->wire_bytes);
+    rq->access = 0;
+    if (spec == NULL || !request_has_key(rq)) {
+        rq->key.slot = 0;
+        return;
+    }
     rq->key = db_key(c->session.db, in->argv[spec->keys.first]);
-    if (slot_shard(rq->key.slot, w->shard.count) == w->index)
-        db_prefetch_slot(w->shard.ks, &rq->key);
+    if (worker_shard_of(w, rq->key.slot) == w->index) db_prefetch_slot(w->shard.ks, &rq->key);
 }
 
 /* Copies the parser's error text, which another connection's error in this batch would
  * overwrite. */
-static const char *keep_text(struct arena *arena, const char *text)
+__attribute__((noinline)) static const char *keep_text(struct arena *arena, const char *text)
 {
     size_t bytes = strlen(text) + 1;
     return memcpy(arena_alloc(arena, bytes), text, bytes);
 }
 
+/* Parses up to `most` requests into the batch, but begins none at or after offset `until` of the
+ * input. Returns true if c must not be parsed further in this batch. */
+__attribute__((flatten)) static bool parse_requests(struct worker *w, struct conn *c, uint32_t most,
+                                                    size_t until)
+{
+    const bool known = c->session.authenticated;
+    const struct resp_limits limits = {
+        .multibulk_max = known ? MULTIBULK_MAX : MULTIBULK_UNAUTH_MAX,
+        .bulk_max = known ? (int64_t)config.proto_max_bulk_len : BULK_UNAUTH_MAX,
+        .authenticated = known,
+    };
+    const struct bytes in = conn_input(c);
+    struct queued *q = w->batch + w->batch_count, *const end = q + most;
+    enum resp_result result = RESP_DONE;
+    size_t at = c->parsed;
+    bool stops = false;
+    if (until > in.len) until = in.len;
+    while (q < end && at < until && likely(!stops)) {
+        struct resp_request request UNINITIALIZED;
+        result = resp_parse(&c->parser, &limits, &w->args, in.data + at, in.len - at, &request);
+        if (unlikely(result != RESP_DONE)) break;
+        q->conn = c;
+        q->bad = NULL;
+        q->end = at += request.wire_bytes;
+        prepare(w, c, &q->rq, &request);
+        /* A command may authenticate, which changes the parser's limits for the next one. */
+        stops = (unlikely(c->steps) && dispatch_ends_step(w, c, &q->rq)) || !known;
+        q++;
+    }
+    if (unlikely(result == RESP_BAD)) /* The connection closes when the batch reaches this entry. */
+        *q++ = (struct queued){.conn = c, .end = at, .bad = keep_text(&w->args, c->parser.error)};
+    w->batch_count = (uint32_t)(q - w->batch);
+    c->parsed = at;
+    c->drained = result != RESP_DONE || at >= in.len;
+    return stops || c->drained;
+}
+
+static bool has_had_share(const struct conn *c)
+{
+    return c->iteration_bytes >= ITERATION_CONN_BYTES_MAX ||
+           c->iteration_commands >= ITERATION_CONN_COMMANDS_MAX;
+}
+
 bool conn__fill(struct worker *w, struct conn *c)
 {
-    struct resp_limits limits = {
-        .multibulk_max = c->session.authenticated ? MULTIBULK_MAX : MULTIBULK_UNAUTH_MAX,
-        .bulk_max = c->session.authenticated ? (int64_t)config.proto_max_bulk_len : BULK_UNAUTH_MAX,
-        .authenticated = c->session.authenticated,
-    };
     /* The connection stalled in an earlier batch of this iteration. Its skipped requests must
      * run first, in the next iteration. */
     if (unlikely(c->parsed != c->consumed)) return true;
     if (unlikely(c->steps || c->unran > 0)) dispatch_begin_step(c);
-    for (;;) {
-        if (c->flags & (CONN_CLOSING | CONN_WAITS | CONN_CLOSE_AFTER_REPLY)) return true;
-        if (c->iteration_bytes >= ITERATION_CONN_BYTES_MAX ||
-            c->iteration_commands >= ITERATION_CONN_COMMANDS_MAX)
-            return true;
-        if (w->batch_count == BATCH_MAX) return false;
-        struct bytes in = conn_input(c);
-        c->drained = c->parsed >= in.len;
-        if (c->drained) return true;
-        struct resp_request request;
-        switch (resp_parse(&c->parser, &limits, &w->args, in.data + c->parsed, in.len - c->parsed,
-                           &request)) {
-        case RESP_MORE:
-            c->drained = true;
-            return true;
-        case RESP_BAD:
-            /* The connection closes when the batch reaches this entry. */
-            queue(w, c)->bad = keep_text(&w->args, c->parser.error);
-            c->drained = true;
-            return true;
-        case RESP_DONE:
-            break;
-        }
-        c->parsed += request.wire_bytes;
-        c->iteration_bytes +=
-            (uint32_t)(request.wire_bytes > UINT32_MAX / 2 ? UINT32_MAX / 2 : request.wire_bytes);
-        c->iteration_commands++;
-        struct queued *q = queue(w, c);
-        if (request.argc > 0) prepare(w, c, q, &request);
-        if (unlikely(c->steps) && request.argc > 0 && dispatch_ends_step(w, c, &q->rq)) return true;
-        /* This command may authenticate, which changes the parser's limits for the next one. */
-        if (unlikely(!c->session.authenticated)) return true;
-    }
+    if ((c->flags & (CONN_CLOSING | CONN_WAITS | CONN_CLOSE_AFTER_REPLY)) || has_had_share(c))
+        return true;
+    if (w->batch_count == BATCH_MAX) return false;
+    size_t from = c->parsed;
+    uint32_t first = w->batch_count, share = ITERATION_CONN_COMMANDS_MAX - c->iteration_commands;
+    bool done = parse_requests(w, c, share < BATCH_MAX - first ? share : BATCH_MAX - first,
+                               from + (ITERATION_CONN_BYTES_MAX - c->iteration_bytes));
+    size_t bytes = c->parsed - from;
+    c->iteration_bytes += (uint32_t)(bytes > UINT32_MAX / 2 ? UINT32_MAX / 2 : bytes);
+    c->iteration_commands += w->batch_count - first;
+    return done || has_had_share(c);
 }
 
 /* Drops consumed input. The remainder is moved only once as many bytes have been consumed, so a
@@ -542,7 +548,7 @@ void conn_unblock(struct conn *c, uint32_t flag)
 
 /* ---- Keeping replies in the order of their requests */
 
-static void mark_commit_wait(struct conn *c, size_t start)
+__attribute__((noinline)) static void mark_commit_wait(struct conn *c, size_t start)
 {
     struct worker *w = c->worker;
     if (c->commit_lsn <= shard_released(&w->shard)) return;
@@ -602,7 +608,7 @@ static inline bool awaits_commit_now(const struct conn *c)
 }
 
 /* Queues the bytes written to `held` from `start` on, behind all earlier replies. */
-static void hold_back(struct conn *c, size_t start)
+__attribute__((noinline)) static void hold_back(struct conn *c, size_t start)
 {
     struct pend *last = &c->pends[(c->pends_head + c->pends_count - 1) & (c->pends_cap - 1)];
     size_t len = c->held.len - start;

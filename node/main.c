@@ -260,6 +260,7 @@ static void init_node(cpu_set_t *usable)
     uint8_t key[16];
     rng_secret(key, sizeof key);
     hash_seed(key);
+    hash_use_aes();
     rng_hex(node.run_id, 40);
     node.start_wall_us = clock_wall_us(&clock_real);
     atomic_store(&node.next_client_id, 1);

@@ -211,7 +211,7 @@ void worker_read_clocks(struct worker *w)
     clocks_are_read(w);
 }
 
-void worker_see_to_due(struct worker *w)
+__attribute__((noinline)) void worker_see_to_due(struct worker *w)
 {
     if (w->shard.ticks > w->read_ticks + CLOCK_TICKS_MAX) worker_read_clocks(w);
     w->due_ticks = w->read_ticks + CLOCK_TICKS_MAX;
@@ -459,6 +459,8 @@ static bool start(struct worker *w)
                               .engines = engines};
     struct reactor_handler handler = {
         .ctx = w, .pass = pass, .pending = pending, .expecting = expecting};
+    for (uint32_t i = 0; i < COUNT_OF(w->shard_of_block); i++)
+        w->shard_of_block[i] = (uint8_t)slot_shard((uint16_t)(i * SLOT_BLOCK), node.shards);
     shard_init(&w->shard, &opts, io, &clock_real, handler);
     w->shard.reactor.lendable = node.shards > 1;
     measure_iterations(&w->shard.reactor);

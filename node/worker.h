@@ -194,6 +194,7 @@ struct worker {
     struct queued *batch;
     uint32_t batch_count;
     uint64_t batch_id;
+    uint8_t shard_of_block[SLOT_COUNT / SLOT_BLOCK]; /* For worker_shard_of(). */
     uint64_t read_ticks; /* clock_ticks() when the clocks were last read. */
     /* After this tick, dispatch_run() rereads the clocks or returns borrowed shards. */
     uint64_t due_ticks;
@@ -226,6 +227,12 @@ struct worker {
     /* Progress of shutdown (stop.c). */
     enum worker_stage { WORKER_RUNS, WORKER_STOPS, WORKER_LEAVES } stage;
 };
+
+/* Returns slot_shard() for this node, without a division. */
+static inline uint32_t worker_shard_of(const struct worker *w, uint16_t slot)
+{
+    return w->shard_of_block[slot / SLOT_BLOCK];
+}
 
 /* Attributes the commands that w runs next to that connection, for the slow log. The connection
  * may belong to another worker, so w must not access it. */

@@ -120,9 +120,8 @@ bool admit_locally(struct conn *c, struct request *rq)
 /* True for a well-formed request from an unrestricted user, on a primary outside a cluster. */
 HOT_INLINE bool is_plain(const struct worker *w, const struct conn *c, const struct request *rq)
 {
-    return rq->spec != NULL && w->map == NULL && spec_fits_arity(rq->spec, rq->argc) &&
-           !(rq->spec->flags & (CMD_PROTECTED | CMD_NEEDS_ID | CMD_NEEDS_FIELDS)) &&
-           acl_may_all(c->session.user) && !role_is_limited();
+    return rq->spec != NULL && admit__is_open(w, c) && spec_fits_arity(rq->spec, rq->argc) &&
+           !(rq->spec->flags & (CMD_PROTECTED | CMD_NEEDS_ID | CMD_NEEDS_FIELDS));
 }
 
 bool admit__is_free(const struct worker *w, const struct conn *c, const struct request *rq)

@@ -11,6 +11,12 @@ bool admit__request(struct worker *w, struct conn *c, struct request *rq);
 /* True if the request needs no admission step, apart from those of CONN_INSPECTED. It may then
  * be batched with the request before it. */
 bool admit__is_free(const struct worker *w, const struct conn *c, const struct request *rq);
+/* True for an unrestricted user on a primary outside a cluster. Unless c has CONN_INSPECTED or
+ * CONN_OFFLOADS, its simple calls (spec_is_simple()) then need no admission. */
+static inline bool admit__is_open(const struct worker *w, const struct conn *c)
+{
+    return w->map == NULL && acl_may_all(c->session.user) && !role_is_limited();
+}
 /* Admits a command of the script that runs on this thread, on behalf of the script's client.
  * Returns NULL, or an error text that is valid until the next call. */
 const char *admit_call(const struct request *rq, bool wrote);

@@ -58,17 +58,27 @@ void dispatch__reply_end(struct worker *w, struct conn *c, const struct reply *r
     conn_reply_end(c, reply, start);
 }
 
-HOT_INLINE void run_here(struct worker *w, struct conn *c, struct request *rq)
+/* Runs a request on this worker's shard, where none of its keys is locked. */
+HOT_INLINE void run_unlocked(struct worker *w, struct conn *c, struct request *rq)
 {
     assert_slow(worker_is_self(w) && !w->hold.on);
     size_t start;
+    struct reply reply = conn__reply_begin(c, &start);
     rq->key.db = c->session.db;
     rq->access = c->session.access;
-    if (unlikely(!sched_is_empty(&w->shard.sched)) && wait__here(w, c, rq)) return;
-    struct reply reply = conn__reply_begin(c, &start);
     shard_run(&w->shard, rq, &reply);
     dispatch__reply_end(w, c, &reply, start);
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
+}
+
+HOT_INLINE void run_here(struct worker *w, struct conn *c, struct request *rq)
+{
+    if (unlikely(!sched_is_empty(&w->shard.sched))) {
+        rq->key.db = c->session.db;
+        rq->access = c->session.access;
+        if (wait__here(w, c, rq)) return;
+    }
+    run_unlocked(w, c, rq);
 }
 
 void dispatch__run_there(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
@@ -173,7 +183,7 @@ static bool one_shard_of_many(struct worker *w, struct request *rq, uint32_t *sh
 HOT_INLINE bool one_shard(struct worker *w, struct request *rq, uint32_t *shard_out)
 {
     const struct cmd_spec *spec = rq->spec;
-    *shard_out = slot_shard(rq->key.slot, w->shard.count);
+    *shard_out = worker_shard_of(w, rq->key.slot);
     if (likely(spec->keys.first == spec->keys.last &&
                !(spec->flags & (CMD_MOVABLE_KEYS | CMD_LINKED))) &&
         spec->keys.first > 0)
@@ -324,7 +334,8 @@ void dispatch_begin_step(struct conn *c)
     c->step_kind = c->unran == 0 ? PENDS_NONE : kind_of_pends(c);
 }
 
-bool dispatch_ends_step(struct worker *w, struct conn *c, struct request *rq)
+__attribute__((noinline)) bool dispatch_ends_step(struct worker *w, struct conn *c,
+                                                  struct request *rq)
 {
     if (rq->spec == NULL) return false;
     if (c->step_kind != PENDS_NONE) {
@@ -482,12 +493,15 @@ HOT_INLINE bool may_not_run(struct worker *w, struct queued *q)
     return false;
 }
 
-HOT_INLINE void run_queued_conn(struct worker *w, struct queued *q)
+/* With one of these flags, a connection's remaining requests in the batch are skipped. */
+#define CONN_STOPS (CONN_CLOSING | CONN_CLOSE_AFTER_REPLY | CONN_WAIT_KEYS | CONN_WAIT_ORDER)
+
+__attribute__((noinline)) static void run_queued_conn(struct worker *w, struct queued *q)
 {
     struct conn *c = q->conn;
-    const uint32_t stops = CONN_CLOSING | CONN_CLOSE_AFTER_REPLY | CONN_WAIT_KEYS | CONN_WAIT_ORDER;
-    if (unlikely((c->flags & (stops | CONN_MULTI | CONN_TXN)) || c->skip_batch == w->batch_id)) {
-        if ((c->flags & stops) || c->skip_batch == w->batch_id) {
+    if (unlikely((c->flags & (CONN_STOPS | CONN_MULTI | CONN_TXN)) ||
+                 c->skip_batch == w->batch_id)) {
+        if ((c->flags & CONN_STOPS) || c->skip_batch == w->batch_id) {
             /* The connection's wait may end before the batch does, but its later requests must
              * still be skipped. */
             c->skip_batch = w->batch_id;
@@ -524,6 +538,36 @@ HOT_INLINE void run_queued_conn(struct worker *w, struct queued *q)
     c->consumed = q->end;
 }
 
+/* ---- The short path. Most requests have one key, and nothing stands in their way. For them,
+ * all the decisions of run_queued_conn() come down to one test and the choice of a shard. */
+
+HOT_INLINE bool is_unhindered(const struct worker *w, const struct conn *c,
+                              const struct request *rq)
+{
+    const uint32_t special = CONN_STOPS | CONN_MULTI | CONN_TXN | CONN_INSPECTED | CONN_OFFLOADS;
+    return admit__is_open(w, c) && ((c->flags & special) | c->pends_count | c->txns) == 0 &&
+           rq->spec != NULL && spec_is_simple(rq->spec, rq->argc) && c->skip_batch != w->batch_id &&
+           conn_output_bytes(c) <= c->output_fits && sched_is_empty(&w->shard.sched) &&
+           !((rq->spec->flags & MAY_WRITE) && backpressure__behind(w));
+}
+
+/* Returns false, with nothing done, if the key's shard is another's and cannot be borrowed. */
+HOT_INLINE bool run_unhindered(struct worker *w, struct conn *c, struct queued *q)
+{
+    uint32_t shard = worker_shard_of(w, q->rq.key.slot);
+    assert_slow(q->bad == NULL && c->unran == 0 && c->consumed <= q->end);
+    if (unlikely(shard != w->index) && !dispatch__borrows(w, &q->rq, shard)) return false;
+    c->commands++;
+    c->last_spec = q->rq.spec;
+    w->running = c;
+    if (likely(shard == w->index))
+        run_unlocked(w, c, &q->rq);
+    else
+        run_borrowed(w, c, &q->rq, shard);
+    c->consumed = q->end;
+    return true;
+}
+
 /* ---- Running requests from other workers */
 
 void dispatch__run_peer(struct worker *w, struct queued *q)
@@ -556,7 +600,7 @@ static bool outruns_log(const struct worker *w, const struct queued *q)
     return q[-1].conn == NULL && q[-1].conn_id == q->conn_id && journal_behind(w->shard.journal);
 }
 
-static void run_queued_peer(struct worker *w, struct queued *q)
+__attribute__((noinline)) static void run_queued_peer(struct worker *w, struct queued *q)
 {
     assert_slow(q->from != w->index);
     if (q->rq.argc == 0) {
@@ -576,25 +620,31 @@ static void run_queued_peer(struct worker *w, struct queued *q)
     dispatch__run_peer(w, q);
 }
 
+/* The whole short path is inlined here, up to the command's own function. */
+__attribute__((flatten)) static void run_group(struct worker *w, struct queued *q, uint32_t n)
+{
+    for (const struct queued *end = q + n; q < end; q++) {
+        if (unlikely(w->shard.ticks > w->due_ticks)) worker_see_to_due(w);
+        if (hold_is_wanted(w)) {
+            w->in_turn = NULL;
+            hold_yield(w);
+        }
+        struct conn *c = q->conn;
+        w->in_turn = c;
+        if (unlikely(c == NULL))
+            run_queued_peer(w, q);
+        else if (unlikely(!is_unhindered(w, c, &q->rq) || !run_unhindered(w, c, q)))
+            run_queued_conn(w, q);
+    }
+}
+
 void dispatch_run(struct worker *w)
 {
     assert_slow(worker_is_self(w) && w->batch_count <= BATCH_MAX);
     for (uint32_t at = 0; at < w->batch_count; at += PREFETCH_GROUP) {
         uint32_t n = w->batch_count - at < PREFETCH_GROUP ? w->batch_count - at : PREFETCH_GROUP;
-        struct queued *q = w->batch + at;
-        if (n > 1) prefetch__group(w, q, n);
-        for (uint32_t i = 0; i < n; i++) {
-            if (unlikely(w->shard.ticks > w->due_ticks)) worker_see_to_due(w);
-            if (hold_is_wanted(w)) {
-                w->in_turn = NULL;
-                hold_yield(w);
-            }
-            w->in_turn = q[i].conn;
-            if (q[i].conn != NULL)
-                run_queued_conn(w, &q[i]);
-            else
-                run_queued_peer(w, &q[i]);
-        }
+        if (n > 1) prefetch__group(w, w->batch + at, n);
+        run_group(w, w->batch + at, n);
     }
     /* The connection may be freed by the next iteration. Code outside a batch sets `running`
      * itself. */

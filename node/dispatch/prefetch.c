@@ -7,10 +7,8 @@
  * if this thread may not access it. */
 static struct keyspace *keyspace_of(struct worker *w, const struct request *rq)
 {
-    if (rq->argc == 0 || rq->spec == NULL || rq->spec->keys.first <= 0 ||
-        rq->argc <= (uint32_t)rq->spec->keys.first)
-        return NULL;
-    uint32_t shard = slot_shard(rq->key.slot, w->shard.count);
+    if (rq->argc == 0 || rq->spec == NULL || !request_has_key(rq)) return NULL;
+    uint32_t shard = worker_shard_of(w, rq->key.slot);
     if (likely(shard == w->index)) return w->shard.ks;
     return dispatch__borrows(w, rq, shard) ? borrow__core(w, shard)->ks : NULL;
 }
@@ -49,8 +47,10 @@ __attribute__((flatten)) void prefetch__group(struct worker *w, const struct que
 {
     assert_slow(n <= PREFETCH_GROUP);
     struct keyspace *ks[PREFETCH_GROUP] UNINITIALIZED;
-    uint32_t here[PREFETCH_GROUP] UNINITIALIZED, overflow[PREFETCH_GROUP] UNINITIALIZED;
-    uint32_t keys = 0, more = 0, elements = 0;
+    const struct table_bucket *bucket[PREFETCH_GROUP] UNINITIALIZED;
+    uint64_t hash[PREFETCH_GROUP] UNINITIALIZED;
+    uint32_t here[PREFETCH_GROUP] UNINITIALIZED;
+    uint32_t keys = 0, elements = 0;
     for (uint32_t i = 0; i < n; i++) {
         if (q[i].conn == NULL && q[i].known.hashes != NULL)
             continue; /* gather.c prefetches these keys itself. */
@@ -59,14 +59,12 @@ __attribute__((flatten)) void prefetch__group(struct worker *w, const struct que
             if (q[i].conn == NULL && q[i].rq.argc == 0) multishard__prefetch(q[i].part_here);
             continue;
         }
-        db_prefetch_bucket(ks[keys], &q[i].rq.key);
+        bucket[keys] = db_prefetch_bucket(ks[keys], &q[i].rq.key);
+        hash[keys] = q[i].rq.key.hash;
         if (q[i].rq.spec->flags & CMD_WRITE) db_prefetch_counters(ks[keys], &q[i].rq.key);
         elements |= q[i].rq.spec->element;
         here[keys++] = i;
     }
-    for (uint32_t k = 0; k < keys; k++)
-        if (db_prefetch_record(ks[k], &q[here[k]].rq.key)) overflow[more++] = k;
-    for (uint32_t k = 0; k < more; k++)
-        db_prefetch_overflow(ks[overflow[k]], &q[here[overflow[k]]].rq.key);
+    db_prefetch_records(bucket, hash, keys);
     if (elements != 0) prefetch_elements(ks, q, here, keys);
 }

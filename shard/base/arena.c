@@ -43,7 +43,7 @@ void arena_free(struct arena *a)
     arena_init(a);
 }
 
-void *arena_alloc_slow(struct arena *a, size_t bytes)
+__attribute__((noinline)) void *arena_alloc_slow(struct arena *a, size_t bytes)
 {
     size_t block_bytes = bytes + sizeof(struct arena_block);
     assert(block_bytes > bytes);

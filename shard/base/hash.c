@@ -1,10 +1,17 @@
 /* shard/base/hash.c: SipHash-1-3 (Aumasson, Bernstein) with a 128-bit key. One compression round
  * per 8 bytes and three at the end: enough against collision attacks on tables, and twice as fast
- * as 2-4 on keys of 8 to 32 bytes. */
+ * as 2-4 on keys of 8 to 32 bytes.
+ *
+ * Most keys have at most 32 bytes. For those, x86-64 computes a CBC-MAC with all ten rounds of
+ * AES, which is a keyed pseudorandom function too and takes a fifth of the instructions. */
 #include "shard/base/hash.h"
 #include "shard/base/codec.h"
 
 #include "shard/base/attr.h"
+
+#ifdef __x86_64__
+#include <emmintrin.h>
+#endif
 
 struct sip {
     uint64_t v0, v1, v2, v3;
@@ -88,9 +95,75 @@ HOT_INLINE uint64_t sip13(const uint8_t *data, size_t len, bool nocase)
     return s.v0 ^ s.v1 ^ s.v2 ^ s.v3;
 }
 
-uint64_t hash_bytes(struct bytes data)
+#ifdef __x86_64__
+#define AES_BYTES_MAX 32u
+#define AES_ROUNDS 10u
+
+static struct {
+    __m128i round[AES_ROUNDS];
+    /* Each length has its own secret start, which makes CBC-MAC safe for inputs of several lengths. */
+    __m128i start[AES_BYTES_MAX + 1];
+    size_t below; /* Inputs shorter than this use AES. It is 0 until hash_use_aes(). */
+} aes;
+
+/* SipHash never again sees an input this short, so clients cannot learn these values. */
+static __m128i derive(uint64_t *counter)
+{
+    uint64_t half[2];
+    for (int i = 0; i < 2; i++, ++*counter)
+        half[i] = sip13((const uint8_t *)counter, sizeof *counter, false);
+    return _mm_set_epi64x((long long)half[0], (long long)half[1]);
+}
+
+void hash_use_aes(void)
+{
+    uint64_t counter = 0;
+    if (!__builtin_cpu_supports("aes")) return;
+    for (uint32_t i = 0; i < AES_ROUNDS; i++)
+        aes.round[i] = derive(&counter);
+    for (uint32_t i = 0; i <= AES_BYTES_MAX; i++)
+        aes.start[i] = derive(&counter);
+    aes.below = AES_BYTES_MAX + 1;
+}
+
+/* Intrinsics would need a target attribute, which prevents inlining into the callers. */
+HOT_INLINE __m128i aes_encrypt(__m128i block)
+{
+#pragma GCC unroll 10
+    for (uint32_t i = 0; i < AES_ROUNDS; i++)
+        __asm__ volatile("aesenc %1, %0" : "+x"(block) : "m"(aes.round[i]));
+    return block;
+}
+
+/* The two halves of the input may overlap. Together with the length they still determine it. */
+HOT_INLINE uint64_t aes_mac(const uint8_t *data, size_t len)
+{
+    __m128i state = aes.start[len], last;
+    if (len > 16) {
+        state = aes_encrypt(_mm_xor_si128(state, _mm_loadu_si128((const void *)data)));
+        last = _mm_loadu_si128((const void *)(data + len - 16));
+    } else if (len >= 8) {
+        last = _mm_set_epi64x((long long)load64(data), (long long)load64(data + len - 8));
+    } else {
+        last = _mm_cvtsi64_si128((long long)load_tail(data, len));
+    }
+    return (uint64_t)_mm_cvtsi128_si64(aes_encrypt(_mm_xor_si128(state, last)));
+}
+#else
+void hash_use_aes(void) {}
+#endif
+
+__attribute__((noinline)) static uint64_t sip_bytes(struct bytes data)
 {
     return sip13(data.data, data.len, false);
+}
+
+uint64_t hash_bytes(struct bytes data)
+{
+#ifdef __x86_64__
+    if (likely(data.len < aes.below)) return aes_mac(data.data, data.len);
+#endif
+    return sip_bytes(data);
 }
 
 uint64_t hash_nocase(struct bytes data)

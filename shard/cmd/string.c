@@ -5,13 +5,22 @@
 #include "shard/cmd/string_run.h"
 #include "shard/types/str.h"
 
-void string_reply(struct exec *x, const struct record *r)
+/* This is apart because its buffer would cost every GET a stack guard. */
+__attribute__((noinline)) static void reply_digits(struct exec *x, const struct record *r)
 {
     char tmp[NUM_I64_TEXT_MAX];
+    reply_bulk(x->reply, str_view(r, tmp));
+}
+
+void string_reply(struct exec *x, const struct record *r)
+{
+    assert_slow(r == NULL || (record_type(r) == VALUE_STRING && !record_is_cold(r)));
     if (r == NULL)
         reply_null(x->reply);
+    else if (record_encoding(r) == ENC_INT)
+        reply_digits(x, r);
     else
-        reply_bulk(x->reply, str_view(r, tmp));
+        reply_bulk(x->reply, record_blob(r));
 }
 
 __attribute__((flatten)) static void run_get(struct exec *x)

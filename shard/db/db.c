@@ -102,10 +102,10 @@ void db_prefetch_slot(const struct keyspace *ks, const struct db_key *key)
     __builtin_prefetch(slot_table(ks, key));
 }
 
-void db_prefetch_bucket(const struct keyspace *ks, const struct db_key *key)
+const struct table_bucket *db_prefetch_bucket(const struct keyspace *ks, const struct db_key *key)
 {
     const struct table *t = slot_table(ks, key);
-    if (likely(t != NULL)) table_prefetch_bucket(t, key->hash);
+    return likely(t != NULL) ? table_prefetch_bucket(t, key->hash) : NULL;
 }
 
 void db_prefetch_counters(const struct keyspace *ks, const struct db_key *key)
@@ -114,16 +114,18 @@ void db_prefetch_counters(const struct keyspace *ks, const struct db_key *key)
     if (likely(db->blocks != NULL)) __builtin_prefetch(db__counters(db, key->slot), 1);
 }
 
-bool db_prefetch_record(const struct keyspace *ks, const struct db_key *key)
+void db_prefetch_records(const struct table_bucket **buckets, uint64_t *hashes, uint32_t count)
 {
-    const struct table *t = slot_table(ks, key);
-    return likely(t != NULL) && table_prefetch_item(t, key->hash);
-}
-
-void db_prefetch_overflow(const struct keyspace *ks, const struct db_key *key)
-{
-    const struct table *t = slot_table(ks, key);
-    if (likely(t != NULL)) table_prefetch_overflow(t, key->hash);
+    uint32_t late = 0;
+    for (uint32_t i = 0; i < count; i++) {
+        if (buckets[i] == NULL) continue;
+        const struct table_bucket *overflow = table_prefetch_in(buckets[i], hashes[i]);
+        if (likely(overflow == NULL)) continue;
+        buckets[late] = overflow;
+        hashes[late++] = hashes[i];
+    }
+    for (uint32_t i = 0; i < late; i++)
+        (void)table_prefetch_in(buckets[i], hashes[i]);
 }
 
 struct record *db_peek(const struct keyspace *ks, const struct db_key *key)

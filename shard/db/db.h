@@ -33,13 +33,13 @@ void db_count_deadlines(struct keyspace *ks);
 /* Four sweeps over a batch, each touching what the one before has fetched: slot head, bucket, record,
  * and for a few the overflow bucket. */
 void db_prefetch_slot(const struct keyspace *ks, const struct db_key *key);
-void db_prefetch_bucket(const struct keyspace *ks, const struct db_key *key);
+/* Returns the key's bucket, which is valid until the keyspace changes, or NULL in an empty slot. */
+struct table_bucket;
+const struct table_bucket *db_prefetch_bucket(const struct keyspace *ks, const struct db_key *key);
 /* Beside the bucket's, for a write: the slot's counters, which a commit changes. */
 void db_prefetch_counters(const struct keyspace *ks, const struct db_key *key);
-/* True: the record is not known yet, only where to look next; db_prefetch_overflow() in a further sweep
- * over such keys (one in six) fetches it. Skipping that sweep costs time, nothing else. */
-bool db_prefetch_record(const struct keyspace *ks, const struct db_key *key);
-void db_prefetch_overflow(const struct keyspace *ks, const struct db_key *key);
+/* Runs the last two sweeps for `count` keys, given their buckets and hashes. It overwrites both arrays. */
+void db_prefetch_records(const struct table_bucket **buckets, uint64_t *hashes, uint32_t count);
 
 /* A found or missing key, to be changed: valid until the next change of the same slot and database. */
 struct db_entry {

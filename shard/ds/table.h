@@ -60,7 +60,11 @@ void table_remove(struct table *t, const struct table_pos *pos, table_hash_fn ha
 /* Sweeps of a batch: the bucket's line, then the line of the item whose tag and hash bits match. True:
  * none does and the chain goes on; the overflow bucket's line is under way instead, and
  * table_prefetch_overflow() in a further sweep gets the item's (one key in six: worth it). */
-HOT_INLINE void table_prefetch_bucket(const struct table *t, uint64_t hash);
+HOT_INLINE const struct table_bucket *table_prefetch_bucket(const struct table *t, uint64_t hash);
+/* The same sweeps for a caller that keeps the buckets, which are valid until the table changes. It
+ * prefetches the item in b, or else prefetches and returns b's overflow bucket, if there is one. */
+HOT_INLINE const struct table_bucket *table_prefetch_in(const struct table_bucket *b,
+                                                        uint64_t hash);
 HOT_INLINE bool table_prefetch_item(const struct table *t, uint64_t hash);
 HOT_INLINE void table_prefetch_overflow(const struct table *t, uint64_t hash);
 
@@ -252,12 +256,15 @@ static inline void table_bucket_set_mark(struct table *t, uint32_t home_index, u
     b->meta = (uint8_t)((b->meta & ~TABLE__WALK_A) | mark);
 }
 
-HOT_INLINE void table_prefetch_bucket(const struct table *t, uint64_t hash)
+HOT_INLINE const struct table_bucket *table_prefetch_bucket(const struct table *t, uint64_t hash)
 {
-    if (t->count != 0) __builtin_prefetch(table__bucket(t, table__index(t, hash)));
+    if (t->count == 0) return NULL;
+    const struct table_bucket *b = table__bucket(t, table__index(t, hash));
+    __builtin_prefetch(b);
+    return b;
 }
 
-HOT_INLINE bool table__prefetch_in(const struct table_bucket *b, uint64_t hash)
+HOT_INLINE const struct table_bucket *table_prefetch_in(const struct table_bucket *b, uint64_t hash)
 {
     for (uint32_t m = table__match(b, (uint8_t)(hash >> 16)); m != 0; m &= m - 1) {
         uint64_t entry = b->entry[__builtin_ctz(m)];
@@ -265,25 +272,24 @@ HOT_INLINE bool table__prefetch_in(const struct table_bucket *b, uint64_t hash)
         const char *item = table__entry_item(entry);
         __builtin_prefetch(item);
         __builtin_prefetch(item + 64);
-        return true;
+        return NULL;
     }
-    return false;
+    b = table__next(b);
+    if (b != NULL) __builtin_prefetch(b);
+    return b;
 }
 
 HOT_INLINE bool table_prefetch_item(const struct table *t, uint64_t hash)
 {
-    if (t->count == 0) return false;
-    const struct table_bucket *b = table__bucket(t, table__index(t, hash));
-    if (table__prefetch_in(b, hash) || !(b->meta & TABLE__LINK)) return false;
-    __builtin_prefetch(table__next(b));
-    return true;
+    return t->count != 0 &&
+           table_prefetch_in(table__bucket(t, table__index(t, hash)), hash) != NULL;
 }
 
 HOT_INLINE void table_prefetch_overflow(const struct table *t, uint64_t hash)
 {
     if (t->count == 0) return;
     const struct table_bucket *b = table__next(table__bucket(t, table__index(t, hash)));
-    if (b != NULL) (void)table__prefetch_in(b, hash);
+    if (b != NULL) (void)table_prefetch_in(b, hash);
 }
 
 #endif

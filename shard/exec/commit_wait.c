@@ -141,7 +141,7 @@ uint64_t shard_commit_lsn(const struct shard *s)
 
 /* A command without keys, such as KEYS or RANDOMKEY, may show any write of this shard, so it
  * waits for all of them. */
-void shard__note_commit_wait(struct shard *s, const struct cmd_spec *spec)
+__attribute__((noinline)) void shard__note_commit_wait(struct shard *s, const struct cmd_spec *spec)
 {
     if (waits_for_cut(s) || spec->keys.first == 0) s->commit_lsn = shard_commit_lsn(s);
 }

@@ -337,15 +337,14 @@ void exec_keys_begin(struct exec_keys *k, uint32_t first, uint32_t step)
 static void load_keys(const struct keyspace *const *ks, const struct db_key *key, uint32_t n,
                       bool writes)
 {
-    uint32_t late[EXEC_KEYS_AHEAD], more = 0;
+    const struct table_bucket *bucket[EXEC_KEYS_AHEAD] UNINITIALIZED;
+    uint64_t hash[EXEC_KEYS_AHEAD] UNINITIALIZED;
     for (uint32_t i = 0; i < n; i++) {
-        db_prefetch_bucket(ks[i], &key[i]);
+        bucket[i] = db_prefetch_bucket(ks[i], &key[i]);
+        hash[i] = key[i].hash;
         if (writes) db_prefetch_counters(ks[i], &key[i]);
     }
-    for (uint32_t i = 0; i < n; i++)
-        if (db_prefetch_record(ks[i], &key[i])) late[more++] = i;
-    for (uint32_t i = 0; i < more; i++)
-        db_prefetch_overflow(ks[late[i]], &key[late[i]]);
+    db_prefetch_records(bucket, hash, n);
 }
 
 void exec_load(const struct keyspace *ks, const struct db_key *keys, uint32_t count, bool writes)
@@ -718,7 +717,7 @@ bool exec_reserve(struct exec *x, size_t bytes)
     return false;
 }
 
-void exec__reply_refused(struct reply *reply, enum rc rc)
+__attribute__((noinline)) void exec__reply_refused(struct reply *reply, enum rc rc)
 {
     if (rc == RC_NOMEM)
         reply_error(reply,

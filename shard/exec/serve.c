@@ -321,7 +321,7 @@ static bool serve_taken(struct shard *s, struct wait_key *k)
     return o == SERVED;
 }
 
-void shard_serve_waiters(struct shard *s)
+__attribute__((noinline)) void shard_serve_waiters(struct shard *s)
 {
     struct wait_key *k;
     while ((k = waiters_take_ready(&s->waiters)) != NULL)

@@ -315,7 +315,7 @@ void shard_begin_iteration(struct shard *s)
 
 /* ---- errors by first word, for INFO errorstats */
 
-void shard_count_error(struct shard *s, const uint8_t *wire, size_t len)
+__attribute__((noinline)) void shard_count_error(struct shard *s, const uint8_t *wire, size_t len)
 {
     stat_bump(&s->stats.error_replies, 1);
     size_t n = 0;

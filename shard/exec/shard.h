@@ -102,6 +102,12 @@ struct request {
     uint8_t access;      /* Bits of enum exec_access. */
 };
 
+/* True if the request, which has a command, is long enough to have that command's first key. */
+static inline bool request_has_key(const struct request *rq)
+{
+    return (uint32_t)rq->spec->keys.first - 1 < rq->argc - 1;
+}
+
 /* The transaction that is running on this shard (shard_tx_begin()). */
 struct shard_tx {
     uint64_t txid, shards_mask; /* Both are 0 for a transaction on this shard alone. */

@@ -294,6 +294,10 @@ struct cmd_spec {
     /* The argument that names the element to prefetch, such as HGET's field, or 0. */
     uint16_t element;
     enum cmd_spread spread;
+    /* The argument counts for which spec_is_simple() holds. The registry sets them. */
+    struct {
+        uint32_t first, count;
+    } simple_argc;
     /* The opcode under which the command's own arguments are logged (opcode.def), or 0. */
     uint16_t opcode;
     uint32_t key_flags; /* Bits of enum cmd_key_flag for the keys that `keys` describes. */
@@ -335,6 +339,13 @@ void spec_apply_preset(struct cmd_spec *spec);
 static inline bool spec_fits_arity(const struct cmd_spec *spec, uint32_t argc)
 {
     return spec->arity >= 0 ? argc == (uint32_t)spec->arity : argc >= (uint32_t)-spec->arity;
+}
+
+/* True for a well-formed call of a data command that has exactly one key, and that needs no
+ * special admission or routing. */
+static inline bool spec_is_simple(const struct cmd_spec *spec, uint32_t argc)
+{
+    return argc - spec->simple_argc.first < spec->simple_argc.count;
 }
 
 /* True if the command computes in slices. A job with CMD_BLOCKING only waits for its key. */

@@ -299,9 +299,10 @@ static enum resp_result parse_inline(struct resp_parser *p, struct arena *args, 
     return done(p);
 }
 
-enum resp_result resp__parse(struct resp_parser *p, const struct resp_limits *limits,
-                             struct arena *args, const uint8_t *in, size_t len,
-                             struct resp_request *out)
+__attribute__((noinline)) enum resp_result resp__parse(struct resp_parser *p,
+                                                       const struct resp_limits *limits,
+                                                       struct arena *args, const uint8_t *in,
+                                                       size_t len, struct resp_request *out)
 {
     if (len == 0) return more(p, 1);
     if (*in != '*') return parse_inline(p, args, in, len, out);

@@ -82,28 +82,29 @@ HOT_INLINE const uint8_t *resp__read_count_near_end(const uint8_t *at, uint32_t 
 HOT_INLINE bool resp__parse_fast(const struct resp_limits *limits, struct arena *args,
                                  const uint8_t *in, size_t len, struct resp_request *out)
 {
-    if (len < RESP_HEAD_BYTES_MAX || unlikely(*in != '*')) return false;
+    if (len < RESP_HEAD_BYTES_MAX || unlikely(*in != '*') || unlikely(!limits->authenticated))
+        return false;
     uint32_t count = 0;
     const uint8_t *const end = in + len;
     const uint8_t *at = resp__read_count(in, &count);
     if (at == NULL || count == 0) return false;
-    if (unlikely(count > 9) && (!limits->authenticated || count > len / RESP_ARG_BYTES_MIN))
-        return false;
+    if (unlikely(count > 9) && count > len / RESP_ARG_BYTES_MIN) return false;
     if (unlikely(count > limits->multibulk_max)) return false;
     int64_t bulk_max = limits->bulk_max;
-    if (unlikely(!limits->authenticated) && bulk_max > BULK_UNAUTH_MAX) bulk_max = BULK_UNAUTH_MAX;
 
     struct arena_mark mark = arena_mark(args);
     struct bytes *argv = arena_alloc(args, count * sizeof *argv);
-    for (uint32_t i = 0; i < count; i++) {
-        size_t left = (size_t)(end - at);
+    for (struct bytes *arg = argv; arg < argv + count; arg++) {
         uint32_t bulk_len = 0;
-        if (unlikely(left < RESP_ARG_BYTES_MIN) || unlikely(*at != '$')) goto out_rewind;
-        at = likely(left >= RESP_HEAD_BYTES_MAX) ? resp__read_count(at, &bulk_len)
-                                                 : resp__read_count_near_end(at, &bulk_len);
+        if (likely(end - at >= (ptrdiff_t)RESP_HEAD_BYTES_MAX) && likely(*at == '$'))
+            at = resp__read_count(at, &bulk_len);
+        else if (end - at >= (ptrdiff_t)RESP_ARG_BYTES_MIN && *at == '$')
+            at = resp__read_count_near_end(at, &bulk_len);
+        else
+            goto out_rewind;
         if (unlikely(at == NULL) || unlikely(bulk_len > bulk_max)) goto out_rewind;
         if (unlikely(end - at < (ptrdiff_t)bulk_len + 2)) goto out_rewind;
-        argv[i] = bytes_view(at, bulk_len);
+        *arg = bytes_view(at, bulk_len);
         at += bulk_len + 2;
     }
     *out = (struct resp_request){.argv = argv, .argc = count, .wire_bytes = (size_t)(at - in)};

@@ -62,21 +62,19 @@ static struct keyspace *filled(const char *prefix, uint64_t count, struct bytes 
 
 static uint64_t sum;
 
-enum sweeps { PLAIN, TWO, THREE };
+enum sweeps { PLAIN, PREFETCHED };
 
 static void find_batch(const struct keyspace *ks, const struct db_key *batch, uint32_t count,
                        enum sweeps sweeps)
 {
-    uint32_t late[BATCH], late_count = 0;
-    if (sweeps != PLAIN) {
-        for (uint32_t i = 0; i < count; i++)
-            db_prefetch_bucket(ks, &batch[i]);
+    const struct table_bucket *bucket[BATCH];
+    uint64_t hash[BATCH];
+    if (sweeps == PREFETCHED) {
         for (uint32_t i = 0; i < count; i++) {
-            late[late_count] = i;
-            late_count += db_prefetch_record(ks, &batch[i]);
+            bucket[i] = db_prefetch_bucket(ks, &batch[i]);
+            hash[i] = batch[i].hash;
         }
-        for (uint32_t i = 0; sweeps == THREE && i < late_count; i++)
-            db_prefetch_overflow(ks, &batch[late[i]]);
+        db_prefetch_records(bucket, hash, count);
     }
     for (uint32_t i = 0; i < count; i++) {
         const struct record *r = db_find(ks, &batch[i]);
@@ -119,9 +117,8 @@ static void bench_find(void)
         printf("find, %-9s  ns per key:", spreads[s].label);
         static const uint32_t batches[] = {1, 16, 64};
         for (size_t b = 0; b < COUNT_OF(batches); b++) {
-            printf("   batch %2u: %5.1f plain %5.1f two sweeps %5.1f three", batches[b],
-                   find_ns(ks, batches[b], PLAIN), find_ns(ks, batches[b], TWO),
-                   find_ns(ks, batches[b], THREE));
+            printf("   batch %2u: %5.1f plain %5.1f prefetched", batches[b],
+                   find_ns(ks, batches[b], PLAIN), find_ns(ks, batches[b], PREFETCHED));
         }
         printf("\n");
         keyspace_free(ks);

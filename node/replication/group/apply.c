@@ -214,7 +214,9 @@ static bool is_for_all(const struct reader *r, const struct flow_group *g)
 static void prefetch(const struct shard *s, const struct flow_group *groups, uint32_t count)
 {
     struct db_key keys[BATCH_GROUPS];
-    uint32_t n = 0, overflow[BATCH_GROUPS], overflows = 0;
+    const struct table_bucket *bucket[BATCH_GROUPS];
+    uint64_t hash[BATCH_GROUPS];
+    uint32_t n = 0;
     for (uint32_t i = 0; i < count; i++) {
         const struct journal_record_raw *u = &groups[i].first;
         struct bytes args = u->args, name;
@@ -226,13 +228,11 @@ static void prefetch(const struct shard *s, const struct flow_group *groups, uin
         __builtin_prefetch(&flows.slot_offset[u->slot], 1);
     }
     for (uint32_t i = 0; i < n; i++) {
-        db_prefetch_bucket(s->ks, &keys[i]);
+        bucket[i] = db_prefetch_bucket(s->ks, &keys[i]);
+        hash[i] = keys[i].hash;
         db_prefetch_counters(s->ks, &keys[i]);
     }
-    for (uint32_t i = 0; i < n; i++)
-        if (db_prefetch_record(s->ks, &keys[i])) overflow[overflows++] = i;
-    for (uint32_t i = 0; i < overflows; i++)
-        db_prefetch_overflow(s->ks, &keys[overflow[i]]);
+    db_prefetch_records(bucket, hash, n);
 }
 
 /* Starts reading the offloaded values that a group needs. Returns true if there are none. */

@@ -54,20 +54,19 @@ static const struct resp_limits limits = {
 static void prefetch(const struct step *steps, size_t count)
 {
     const struct keyspace *ks[EXEC_KEYS_AHEAD];
-    bool late[EXEC_KEYS_AHEAD];
+    const struct table_bucket *bucket[EXEC_KEYS_AHEAD];
+    uint64_t hash[EXEC_KEYS_AHEAD];
     if (count > EXEC_KEYS_AHEAD) count = EXEC_KEYS_AHEAD;
     for (size_t i = 0; i < count; i++) {
         ks[i] = node.workers[slot_shard(steps[i].rq.key.slot, node.shards)]->shard.ks;
         db_prefetch_slot(ks[i], &steps[i].rq.key);
     }
     for (size_t i = 0; i < count; i++) {
-        db_prefetch_bucket(ks[i], &steps[i].rq.key);
+        bucket[i] = db_prefetch_bucket(ks[i], &steps[i].rq.key);
+        hash[i] = steps[i].rq.key.hash;
         db_prefetch_counters(ks[i], &steps[i].rq.key);
     }
-    for (size_t i = 0; i < count; i++)
-        late[i] = db_prefetch_record(ks[i], &steps[i].rq.key);
-    for (size_t i = 0; i < count; i++)
-        if (late[i]) db_prefetch_overflow(ks[i], &steps[i].rq.key);
+    db_prefetch_records(bucket, hash, (uint32_t)count);
 }
 
 static struct bytes record_of(const struct step *s)

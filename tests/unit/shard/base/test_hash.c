@@ -121,12 +121,35 @@ static void test_nocase_folds_every_ascii_letter_in_every_place(void **state)
     assert_true(hash_bytes(BYTES_LIT("a")) != hash_bytes(BYTES_LIT("A")));
 }
 
+/* Flipping any one bit of the input flips about half the bits of the hash, and inputs of zeros
+ * differ by their length alone. This test runs last, because AES stays on. */
+static void test_aes_mixes_every_bit_of_every_length(void **state)
+{
+    (void)state;
+    uint64_t of_zeros[41];
+    hash_use_aes();
+    for (size_t len = 0; len <= 40; len++) {
+        uint8_t *data = mem_zalloc(MEM_TEST, len);
+        of_zeros[len] = hash_bytes(bytes_view(data, len));
+        for (size_t shorter = 0; shorter < len; shorter++)
+            assert_true(of_zeros[shorter] != of_zeros[len]);
+        for (size_t bit = 0; bit < len * 8; bit++) {
+            data[bit / 8] = (uint8_t)(1u << bit % 8);
+            assert_in_range(__builtin_popcountll(hash_bytes(bytes_view(data, len)) ^ of_zeros[len]),
+                            10, 54);
+            data[bit / 8] = 0;
+        }
+        mem_free(MEM_TEST, data, len);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_reference_is_siphash),
         cmocka_unit_test(test_every_length_and_key),
         cmocka_unit_test(test_nocase_folds_every_ascii_letter_in_every_place),
+        cmocka_unit_test(test_aes_mixes_every_bit_of_every_length),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

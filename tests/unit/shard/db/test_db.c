@@ -117,8 +117,9 @@ static void set_expire(struct keyspace *ks, uint32_t n, uint8_t d, int64_t expir
 static void check_key(const struct keyspace *ks, const struct shadow *k, uint8_t d)
 {
     char room[200], tmp[NUM_I64_TEXT_MAX];
-    db_prefetch_bucket(ks, &k->key[d]);
-    db_prefetch_record(ks, &k->key[d]);
+    const struct table_bucket *bucket = db_prefetch_bucket(ks, &k->key[d]);
+    uint64_t hash = k->key[d].hash;
+    db_prefetch_records(&bucket, &hash, 1);
     const struct record *r = db_find(ks, &k->key[d]);
     assert_true((r != NULL) == k->present[d]);
     if (r == NULL) return;
