@@ -1,5 +1,5 @@
-/* node/backup/read.c: BACKUP.READ, and this folder's worker hooks. Each request reads the WAL
- * files on its own thread, so no shard waits for the disk. The worker then sends the reply in
+/* node/backup/read.c: BACKUP.READ, and this folder's worker hooks. One reader thread reads the
+ * WAL files for all requests, so no shard waits for the disk. The worker then sends the reply in
  * small slices, one in each iteration of its event loop, so that other clients hardly wait. */
 #include <sys/resource.h>
 #include <sys/syscall.h>
@@ -10,6 +10,7 @@
 #include "node/persistence/late_log.h"
 #include "node/persistence/notes.h"
 #include "shard/base/cpu.h"
+#include "shard/base/log.h"
 #include "shard/rt/inbox.h"
 
 #define REPLY_BYTES (1u << 20) /* A reply ends with the frame that reaches this size. */
@@ -23,7 +24,6 @@ struct job {
     struct worker *worker;
     struct everywhere *ask;
     struct journal_set *set;
-    pthread_t thread;
     struct log_range range;
     int64_t until_us;
     const char *error;
@@ -32,7 +32,7 @@ struct job {
     uint64_t conn_id, slicing_since_ms;
     uint32_t conn_index;
     size_t sent;
-    struct job *next;
+    struct job *next; /* In the reader's queue, and later in `sending`. */
 };
 struct backup_work {
     struct inbox done;
@@ -98,24 +98,66 @@ static void give_way(void)
     (void)syscall(SYS_sched_setattr, 0, &attr, 0);
 }
 
-static void *read_frames(void *job)
+static void read_frames(struct job *j)
 {
-    struct job *j = job;
     struct worker *w = j->worker;
-    give_way();
     /* This saves copies while the buffer grows. */
     if (j->range.to - j->range.from > REPLY_BYTES)
         (void)buf_room(&j->frames, REPLY_BYTES + REPLY_BYTES / 4);
     enum rc rc =
         journal_read_frames(j->set, w->shard.io, &j->range, j->until_us, REPLY_BYTES, &j->frames);
-    backup_leave_log();
     if (rc == RC_NOTFOUND)
         j->error = "LOGGONE a checkpoint has removed that part of the WAL";
     else if (rc != RC_OK)
         j->error = "IOERR the WAL cannot be read at that position";
     inbox_add(&((struct backup_work *)part_state(w, backup))->done, &j->done);
     reactor_wake(&w->shard.reactor);
+    backup_leave_log(); /* This comes last, because a shutdown waits for it to free the worker. */
+}
+
+/* The reader thread starts with the first request and then stays, because starting a thread holds
+ * up a shard for as long as a hundred commands do. */
+static struct {
+    pthread_mutex_t lock;
+    pthread_cond_t came;
+    struct job *first;
+    bool runs;
+} reader = {.lock = PTHREAD_MUTEX_INITIALIZER, .came = PTHREAD_COND_INITIALIZER};
+
+static void *reader_main(void *unused)
+{
+    (void)unused;
+    log_set_thread("backup");
+    give_way();
+    for (;;) {
+        (void)pthread_mutex_lock(&reader.lock);
+        while (reader.first == NULL)
+            (void)pthread_cond_wait(&reader.came, &reader.lock);
+        struct job *j = reader.first;
+        reader.first = j->next;
+        (void)pthread_mutex_unlock(&reader.lock);
+        read_frames(j);
+    }
     return NULL;
+}
+
+/* Returns false if the thread cannot be started. */
+static bool give_to_reader(struct job *j)
+{
+    pthread_t thread;
+    (void)pthread_mutex_lock(&reader.lock);
+    if (!reader.runs && pthread_create(&thread, NULL, reader_main, NULL) == 0) {
+        (void)pthread_detach(thread);
+        reader.runs = true;
+    }
+    bool runs = reader.runs;
+    struct job **link = &reader.first;
+    while (*link != NULL)
+        link = &(*link)->next;
+    if (runs) *link = j;
+    (void)pthread_mutex_unlock(&reader.lock);
+    (void)pthread_cond_signal(&reader.came);
+    return runs;
 }
 
 /* Returns the job's client if the rest of the reply is to go to it in slices, or else NULL. */
@@ -161,7 +203,6 @@ static void go_on(struct worker *w)
             continue;
         }
         *link = j->next;
-        (void)pthread_join(j->thread, NULL);
         work->count--;
         worker_answer(w, j->ask);
     }
@@ -174,8 +215,7 @@ static void begin(struct worker *w, struct everywhere *ask, void *job)
     j->worker = w;
     j->ask = ask;
     j->set = backup_enter_log(w);
-    if (j->set != NULL && work->count < AT_ONCE_MAX &&
-        pthread_create(&j->thread, NULL, read_frames, j) == 0) {
+    if (j->set != NULL && work->count < AT_ONCE_MAX && give_to_reader(j)) {
         work->count++;
         return;
     }

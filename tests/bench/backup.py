@@ -1,23 +1,27 @@
 #!/usr/bin/env python3
 """What a backup costs the clients of a node, and what a restore costs beside a restart.
 
-    tests/bench/backup.py [latency restore] [--keys 3m] [--rate 10000] [--pairs 9] [--json FILE]
+    tests/bench/backup.py [latency restore] [--keys 3m] [--rate 10000] [--seconds 70] [--store-in DIR] [--json FILE]
 
 The node has one shard on the first CPU, 16-byte keys and 64-byte values. The clients and moonctl share the other CPUs.
 
-latency  Clients send SETs at a fixed rate. Pairs of runs compare their p99 without a backup and while full backups run
-         one after the other; the median of the pairs counts. moonctl gives way to the clients, as if it ran on a
-         machine of its own. This needs a quiet machine.
+latency  Clients send SETs at a fixed rate. Pairs of short windows, in random order, compare their p99 while full backups
+         run and while moonctl is stopped. The result is the median of the pairs' ratios, with its 95 % confidence
+         interval. The bound holds only if the whole interval is below it. moonctl gives way to the clients and stores
+         into /dev/shm, as if it ran on a machine of its own. This needs a quiet machine.
 restore  CPU time of a restart from a checkpoint, and of a restore of the same data into a new node. The target's time is what
          limits a core of the target; moonctl and its scratch node use cores of the machine that runs them.
 
-Exit 1 if a bound in BOUNDS is missed.
+Exit 1 if a bound in BOUNDS is missed, or lies inside the interval.
 """
 import argparse
 import json
+import math
 import os
+import random
+import re
 import resource
-import shutil
+import signal
 import statistics
 import subprocess
 import sys
@@ -29,16 +33,22 @@ from durable import facts, load
 from growth import number
 from servers import Failed, Server, binaries
 
-BOUNDS = {"p99 during a backup, times": 1.2, "restore on the target, times a restart": 1.0}
+P99, P99_LOW, P99_HIGH = "p99 during a backup, times", "  95 % interval, from", "  95 % interval, to"
+BOUNDS = {P99: 1.2, "restore on the target, times a restart": 1.0}
 CPUS = sorted(os.sched_getaffinity(0))
 OTHER_CPUS = set(CPUS[1:] or CPUS)
-WINDOW_SECONDS = 2
+WINDOW_SECONDS = 0.3
+SETTLE_SECONDS = 0.05
+PAIRS_MIN = 6
 ROUNDS = 3
 
 
-def moonctl(ctl, server, *words, gives_way=False):
-    place = ["taskset", "-c", ",".join(map(str, OTHER_CPUS)), *(["chrt", "--idle", "0"] if gives_way else [])]
-    done = subprocess.run([*place, ctl, *map(str, words), "-p", str(server.port)], capture_output=True, text=True, check=False)
+def placed(gives_way=False):
+    return ["taskset", "-c", ",".join(map(str, OTHER_CPUS)), *(["chrt", "--idle", "0"] if gives_way else [])]
+
+
+def moonctl(ctl, server, *words):
+    done = subprocess.run([*placed(), ctl, *map(str, words), "-p", str(server.port)], capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise Failed(f"moonctl {words[0]}: {done.stderr.strip()}")
     return done.stdout
@@ -56,50 +66,80 @@ def checkpoint(server):
 
 
 class Backups(threading.Thread):
-    """Makes full backups without a break, until `ends`."""
+    """Makes full backups without a break. pause() stops moonctl where it is, which leaves the node idle after at most one reply."""
 
     def __init__(self, ctl, server, store):
         super().__init__(daemon=True)
-        self.ctl, self.server, self.store = ctl, server, store
-        self.ends, self.seconds, self.error = False, [], None
+        self.argv = [*placed(gives_way=True), ctl, "backup", "create", store, "--full", "-p", str(server.port), "--timeout", "600s"]
+        self.store, self.process, self.is_paused, self.ends, self.error = store, None, False, False, None
+        self.changed = threading.Condition()
 
     def run(self):
-        try:
-            while not self.ends:
-                begun = time.monotonic()
-                moonctl(self.ctl, self.server, "backup", "create", self.store, "--full", gives_way=True)
-                self.seconds.append(time.monotonic() - begun)
-        except Failed as failure:
-            self.error = failure
+        while self.error is None:
+            with self.changed:
+                self.changed.wait_for(lambda: self.ends or not self.is_paused)
+                if self.ends:
+                    return
+                self.process = subprocess.Popen(self.argv, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+            complaint = self.process.communicate()[1]
+            if self.process.returncode != 0:
+                self.error = Failed(f"moonctl backup: {complaint.strip()}")
+            subprocess.run([*placed(gives_way=True), "rm", "-rf", self.store], check=True)
+
+    def pause(self, is_paused):
+        with self.changed:
+            self.is_paused = is_paused
+            if self.process is not None:
+                self.process.send_signal(signal.SIGSTOP if is_paused else signal.SIGCONT)
+            self.changed.notify()
 
     def stop(self):
         self.ends = True
+        self.pause(False)
         self.join()
-        shutil.rmtree(self.store, ignore_errors=True)
         if self.error is not None:
             raise self.error
-        return self.seconds
 
 
-def p99_of_clients(ctl, server, options):
-    report = moonctl(ctl, server, "bench", "-t", "set", "-r", options.keys, "-c", 16, "--rate", options.rate, "-d", WINDOW_SECONDS, "--warmup", 0,
-                     "-o", "json")
-    return json.loads(report)["tests"][0]["latency_us"]["p99"]
+def sent_bytes(server):
+    return int(re.search(rb"total_net_output_bytes:(\d+)", server.bulk("INFO", "stats"))[1])
+
+
+def window(ctl, server, options):
+    """The clients' p99 in microseconds, and the MB that the node sent."""
+    before = sent_bytes(server)
+    report = moonctl(ctl, server, "bench", "-t", "set", "-r", options.keys, "-c", 16, "--rate", options.rate, "-d", WINDOW_SECONDS,
+                     "--warmup", SETTLE_SECONDS, "-o", "json")
+    return json.loads(report)["tests"][0]["latency_us"]["p99"], (sent_bytes(server) - before) / 1e6
+
+
+def interval_of_median(values):
+    """At least 95 % confidence, by the sign test, which assumes nothing about the distribution. It needs 6 values."""
+    values, count = sorted(values), len(values)
+    outside = max(k for k in range(count) if sum(math.comb(count, i) for i in range(k + 1)) <= 0.025 * 2**count)
+    return values[outside], values[-1 - outside]
 
 
 def measure_latency(server, ctl, folder, options):
-    plain, during, seconds = [], [], []
-    for _ in range(options.pairs):
-        plain.append(p99_of_clients(ctl, server, options))
-        backups = Backups(ctl, server, os.path.join(folder, "repeated"))
+    windows, order = {False: [], True: []}, random.Random(1)
+    with tempfile.TemporaryDirectory(prefix="moon-backup-", dir=options.store_in or folder) as store:
+        backups = Backups(ctl, server, os.path.join(store, "repeated"))
         backups.start()
-        during.append(p99_of_clients(ctl, server, options))
-        seconds += backups.stop()
-        os.sync()
-    ratios = sorted(b / a for a, b in zip(plain, during, strict=True))
-    return {"p99 without a backup, us": statistics.median(plain), "p99 during a backup, us": statistics.median(during),
-            "p99 during a backup, times": statistics.median(ratios), "  lowest pair": ratios[0], "  highest pair": ratios[-1],
-            "one backup, seconds": statistics.median(seconds)}
+        try:
+            until = time.monotonic() + options.seconds
+            while (time.monotonic() < until or len(windows[True]) < PAIRS_MIN) and backups.error is None:
+                for runs in order.sample([False, True], 2):
+                    backups.pause(not runs)
+                    windows[runs].append(window(ctl, server, options))
+        finally:
+            backups.stop()
+    (plain, plain_mb), (during, during_mb) = (zip(*windows[runs], strict=True) for runs in (False, True))
+    ratios = [b / a for a, b in zip(plain, during, strict=True)]
+    low, high = interval_of_median(ratios)
+    seconds = WINDOW_SECONDS + SETTLE_SECONDS
+    return {"pairs of windows": len(ratios), "p99 without a backup, us": statistics.median(plain), "p99 during a backup, us": statistics.median(during),
+            P99: statistics.median(ratios), P99_LOW: low, P99_HIGH: high,
+            "sent without a backup, MB/s": statistics.median(plain_mb) / seconds, "sent during a backup, MB/s": statistics.median(during_mb) / seconds}
 
 
 def children_cpu_s():
@@ -141,7 +181,8 @@ def main():
     parser.add_argument("parts", nargs="*", default=list(PARTS), metavar="PART", help=" ".join(PARTS))
     parser.add_argument("--keys", type=number, default=3 * 10**6)
     parser.add_argument("--rate", type=number, default=10000, help="commands a second")
-    parser.add_argument("--pairs", type=int, default=9)
+    parser.add_argument("--seconds", type=float, default=70, help="of the latency's measurement")
+    parser.add_argument("--store-in", metavar="DIR", default="/dev/shm" if os.path.isdir("/dev/shm") else None, help="for the backups during it")
     parser.add_argument("--json", metavar="FILE")
     options = parser.parse_args()
     binary, ctl = binaries()
@@ -155,9 +196,11 @@ def main():
                 found |= PARTS[part](server, ctl, folder, options)
         finally:
             server.stop()
-    missed = [name for name, bound in BOUNDS.items() if found.get(name, 0) > bound]
+    missed = {name: ": MISSED" for name, bound in BOUNDS.items() if found.get(name, 0) > bound}
+    if found.get(P99_LOW, 0) <= BOUNDS[P99] < found.get(P99_HIGH, 0):
+        missed[P99] = ": UNDECIDED, measure for longer or on a quieter machine"
     for name, value in found.items():
-        print(f"{name:45} {value:9.3f}" + (f"   bound {BOUNDS[name]}{': MISSED' if name in missed else ''}" if name in BOUNDS else ""))
+        print(f"{name:45} {value:9.3f}" + (f"   bound {BOUNDS[name]}{missed.get(name, '')}" if name in BOUNDS else ""))
     if options.json:
         with open(options.json, "w", encoding="utf-8") as f:
             json.dump(found, f, indent=1)
