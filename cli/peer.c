@@ -51,7 +51,8 @@ static bool fail_link(struct peer *p)
         break;
     }
     return peer_fail(p, CLI_FAILED,
-                     p->link.tls == NULL
+                     p->has_answered ? "Check the network, and the log of that node."
+                     : p->link.tls == NULL
                          ? "If that port speaks TLS, add --tls."
                          : "If it wants a client certificate, add --cert and --key.",
                      "%s closed the connection", p->address);
@@ -67,7 +68,9 @@ bool peer_flush(struct peer *p)
 
 bool peer_read_bytes(struct peer *p, struct bytes *out)
 {
-    return p->failure == CLI_OK && (link_read_bytes(&p->link, out) || fail_link(p));
+    bool ok = p->failure == CLI_OK && (link_read_bytes(&p->link, out) || fail_link(p));
+    p->has_answered |= ok;
+    return ok;
 }
 
 bool peer_receive(struct peer *p, int wait_ms)
@@ -195,6 +198,7 @@ bool peer_connect(struct peer *p)
     const char *why = "";
     peer_close(p);
     p->failure = CLI_OK;
+    p->has_answered = false;
     if (t->socket != NULL)
         snprintf(p->address, sizeof p->address, "%s", t->socket);
     else

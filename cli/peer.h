@@ -14,6 +14,7 @@ struct peer {
     struct link link;
     struct arena arena; /* replies lie there until peer_forget() or peer_close() */
     enum cli_exit failure;
+    bool has_answered; /* on this connection */
     char why[512];
     const char *next_step;
 };

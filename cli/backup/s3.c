@@ -236,12 +236,23 @@ static struct bytes element_of(const struct buf *xml, const char *name)
     return text.data != NULL ? text : BYTES_LIT("");
 }
 
+/* S3 has no code for a full bucket. Servers use their own, with statuses such as 400 and 403. */
+static bool means_full(long status, struct bytes code)
+{
+    return status == 507 || memmem(code.data, code.len, "Quota", 5) != NULL;
+}
+
 static enum cli_exit explain(struct store *s, const char *method, const char *path, long status,
                              const struct buf *reply)
 {
     struct bytes name = element_of(reply, "Code");
     snprintf(s->why, sizeof s->why, "%s %s/%.500s: the server answers %ld %.*s: %.*s", method,
              s->root, path, status, BYTES_ARG(name), BYTES_ARG(element_of(reply, "Message")));
+    if (means_full(status, name)) {
+        s->next_step =
+            "The bucket is full. Raise its quota, or make room with `moonctl backup prune`.";
+        return CLI_FAILED;
+    }
     s->next_step =
         status == 403 || status == 401
             ? "Check the credentials, their rights on the bucket, and this machine's clock."
