@@ -317,7 +317,8 @@ static enum cli_exit load_one(struct restore *r, size_t part, const struct slot_
     char folder[STORE_PATH_BYTES];
     struct scratch scratch;
     snprintf(folder, sizeof folder, "%s/%zu", r->work.root, part);
-    enum cli_exit code = scratch_start(&scratch, folder, r->at_us);
+    bool is_scanned = r->replaces && r->prefix != NULL; /* by clear_target() */
+    enum cli_exit code = scratch_start(&scratch, folder, r->at_us, is_scanned);
     if (code == CLI_OK && r->has_begun) clear_target(r, &scratch.peer);
     if (code == CLI_OK && !r->has_begun) code = begin(r, &scratch.peer);
     if (code == CLI_OK) load_part(&r->load, &scratch.peer, slots);
@@ -388,6 +389,15 @@ static enum cli_exit finish(struct restore *r)
                     (unsigned long long)(restored - found - may_lack));
 }
 
+static void tell_state_of_target(const struct restore *r)
+{
+    if (!r->has_begun)
+        fputs("The target is unchanged.\n", stderr);
+    else /* After a merge, --replace would delete the keys that the merge was to keep. */
+        fprintf(stderr, "The target may hold a part of the data now. Run it again with %s.\n",
+                r->merges ? "--merge" : "--replace");
+}
+
 static enum cli_exit work(struct restore *r)
 {
     char folder[sizeof r->work.root], spool[sizeof folder + 16];
@@ -409,11 +419,7 @@ static enum cli_exit work(struct restore *r)
         r->load.expected = manifest_keys(&r->backup->manifest);
     if (code == CLI_OK) code = load_all(r);
     if (code == CLI_OK) code = finish(r);
-    if (code != CLI_OK)
-        fputs(r->has_begun
-                  ? "The target may hold a part of the data now. Run it again with --replace.\n"
-                  : "The target is unchanged.\n",
-              stderr);
+    if (code != CLI_OK) tell_state_of_target(r);
     if (r->load.spool != NULL) (void)fclose(r->load.spool);
     (void)store_remove_all(&r->work, "", NULL, NULL);
     return code;

@@ -230,7 +230,8 @@ static uint32_t shards_for(const char *folder)
     return logs < usable ? logs : usable;
 }
 
-enum cli_exit scratch_start(struct scratch *s, const char *folder, int64_t until_us)
+enum cli_exit scratch_start(struct scratch *s, const char *folder, int64_t until_us,
+                            bool is_scanned)
 {
     char until[32], shards[16];
     *s = (struct scratch){.peer = PEER("restore"),
@@ -259,6 +260,8 @@ enum cli_exit scratch_start(struct scratch *s, const char *folder, int64_t until
                                               until,
                                               "--shards",
                                               shards,
+                                              "--replay-for-restore",
+                                              is_scanned ? "no" : "yes",
                                               "--rdbcompression",
                                               "no",
                                               NULL});

@@ -19,8 +19,10 @@ struct scratch {
     char log[STORE_PATH_BYTES + 32], socket[64];
     int folder_fd;
 };
-/* Returns when the node has loaded the directory; until_us 0 means all of it. Its data never expires. */
-enum cli_exit scratch_start(struct scratch *s, const char *folder, int64_t until_us);
+/* Returns when the node has loaded the directory; until_us 0 means all of it. Its data never expires.
+ * Commands see all keys of database 0 only with `is_scanned`; otherwise some are only in its first snapshot. */
+enum cli_exit scratch_start(struct scratch *s, const char *folder, int64_t until_us,
+                            bool is_scanned);
 void scratch_stop(struct scratch *s); /* also after a failed start */
 
 #endif

@@ -7,10 +7,9 @@
 #define SEND_BYTES (64u << 10)
 #define UNANSWERED_MAX 8192u
 #define BATCH_BYTES (32u << 10) /* The target serves nobody else while it loads a batch. */
+#define KEY_OVERHEAD_BYTES 128u /* In a batch: three headers, the expiry and the type. */
 #define KEY_BYTES_SHOWN 64u
 #define REPLY_S_MIN 120.0 /* A large value, or a disk that is behind, takes its time. */
-
-static const struct bytes load_command = {(const uint8_t *)"BACKUP.LOAD", sizeof "BACKUP.LOAD" - 1};
 
 struct bytes number_text(char text[static 24], int64_t n)
 {
@@ -54,7 +53,7 @@ struct sink *sink_open(const struct peer *like)
     uint32_t slots = 0;
     s->entry = (struct peer){.verb = like->verb, .target = like->target, .link.fd = -1};
     s->entry.target.db = 0;
-    s->payload.tag = s->batch.text.tag = s->batch.lengths.tag = MEM_CONN;
+    s->payload.tag = s->batch.text.tag = MEM_CONN;
     (void)peer_connect(&s->entry);
     s->members = members_read(&s->entry, false);
     s->may_pass = !sink_is_ok(s);
@@ -82,7 +81,6 @@ void sink_close(struct sink *s)
     peer_close(&s->entry);
     buf_free(&s->payload);
     buf_free(&s->batch.text);
-    buf_free(&s->batch.lengths);
     mem_free(MEM_CONN, s, sizeof *s);
 }
 
@@ -153,14 +151,19 @@ static void read_replies(struct sink *s, struct lane *l, uint32_t left)
 
 /* ---- commands */
 
-static void queue(struct lane *l, struct bytes what, const struct bytes *argv, uint32_t argc)
+static void expect_reply(struct lane *l, struct bytes what, bool is_batch)
 {
     uint8_t len = what.len < KEY_BYTES_SHOWN ? (uint8_t)what.len : KEY_BYTES_SHOWN;
-    link_add(&l->peer->link, argv, argc);
-    buf_add_byte(&l->keys, argv[0].data == load_command.data);
+    buf_add_byte(&l->keys, is_batch);
     buf_add_byte(&l->keys, len);
     buf_add(&l->keys, what.data, len);
     l->unanswered++;
+}
+
+static void queue(struct lane *l, struct bytes what, const struct bytes *argv, uint32_t argc)
+{
+    link_add(&l->peer->link, argv, argc);
+    expect_reply(l, what, false);
 }
 
 /* A refused SELECT must stop what is behind it, so its reply is waited for. */
@@ -221,14 +224,35 @@ void sink_replace(struct sink *s, const struct snapshot *from)
 static void send_batch(struct sink *s)
 {
     struct batch *b = &s->batch;
-    struct bytes *words = (void *)b->lengths.data;
-    uint32_t count = (uint32_t)(b->lengths.len / sizeof *words);
-    if (count == 0) return;
-    const uint8_t *at = b->text.data;
-    for (uint32_t i = 1; i < count; at += words[i++].len)
-        words[i].data = at;
-    send_about(s, &s->lanes[s->lane_of[b->slot]], b->db, words[1], words, count);
-    b->text.len = b->lengths.len = 0;
+    if (b->keys == 0) return;
+    struct lane *l = &s->lanes[s->lane_of[b->slot]];
+    select_db(s, l, b->db);
+    if (sink_is_ok(s)) {
+        buf_addf(&l->peer->link.out, "*%u\r\n$11\r\nBACKUP.LOAD\r\n", 1 + 3 * b->keys);
+        buf_add_bytes(&l->peer->link.out, buf_bytes(&b->text));
+        expect_reply(l, bytes_view(b->text.data + b->first_key_at, b->first_key_len), true);
+        if (l->peer->link.out.len >= SEND_BYTES) read_replies(s, l, UNANSWERED_MAX);
+    }
+    b->text.len = b->keys = 0;
+}
+
+/* Writes the header of a bulk string, and returns its end. */
+static char *put_length(char *at, size_t len)
+{
+    *at++ = '$';
+    if (len >= 100) {
+        at += num_format_u64(at, len);
+    } else {
+        if (len >= 10) *at++ = (char)('0' + len / 10);
+        *at++ = (char)('0' + len % 10);
+    }
+    return mempcpy(at, "\r\n", 2);
+}
+
+static char *put_line(char *at, struct bytes text)
+{
+    if (text.len > 0) at = mempcpy(at, text.data, text.len);
+    return mempcpy(at, "\r\n", 2);
 }
 
 void sink_load(struct sink *s, const struct snapshot *from, uint32_t slot)
@@ -239,15 +263,18 @@ void sink_load(struct sink *s, const struct snapshot *from, uint32_t slot)
         send_batch(s);
     b->slot = slot;
     b->db = f->db;
-    if (b->lengths.len == 0) buf_add(&b->lengths, &load_command, sizeof load_command);
     struct bytes expiry = f->expire_ms < 0 ? BYTES_LIT("") : NUMBER(f->expire_ms);
-    const struct bytes lengths[] = {
-        {.len = f->key.len}, {.len = expiry.len}, {.len = 1 + from->value.len}};
-    buf_add(&b->lengths, lengths, sizeof lengths);
-    buf_add_bytes(&b->text, f->key);
-    buf_add_bytes(&b->text, expiry);
-    buf_add_byte(&b->text, from->type);
-    buf_add_bytes(&b->text, from->value);
+    char *start = buf_room(&b->text, f->key.len + from->value.len + KEY_OVERHEAD_BYTES);
+    char *at = put_length(start, f->key.len);
+    if (b->keys++ == 0) {
+        b->first_key_at = (size_t)(at - start);
+        b->first_key_len = f->key.len;
+    }
+    at = put_line(at, f->key);
+    at = put_line(put_length(at, expiry.len), expiry);
+    at = put_length(at, 1 + from->value.len);
+    *at++ = (char)from->type;
+    b->text.len += (size_t)(put_line(at, from->value) - start);
 }
 
 bool sink_drain(struct sink *s)

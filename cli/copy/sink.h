@@ -14,10 +14,10 @@ struct lane {
     struct buf keys;
     size_t keys_read;
 };
-struct batch {          /* keys of one slot and database that sink_load() has not sent yet */
-    struct buf text;    /* the arguments of BACKUP.LOAD, one after the other */
-    struct buf lengths; /* a struct bytes for each, whose data is set when they are sent */
-    uint32_t db, slot;
+struct batch {       /* keys of one slot and database that sink_load() has not sent yet */
+    struct buf text; /* the arguments of BACKUP.LOAD, in RESP */
+    size_t first_key_at, first_key_len; /* in `text`, for errors */
+    uint32_t db, slot, keys;
 };
 struct sink {
     struct peer entry; /* The failures of all lanes stick to this one. */

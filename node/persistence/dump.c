@@ -22,6 +22,7 @@
 #include "node/config/config.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
+#include "node/persistence/bypass.h"
 #include "node/persistence/dump_file.h"
 #include "node/persistence/dump_record.h"
 #include "node/persistence/saving.h"
@@ -178,7 +179,8 @@ static void fail(struct file *f, int err)
 
 static void write_out(struct file *f, struct bytes b, bool sums)
 {
-    if (sums) f->sum = crc64(f->sum, b.data, b.len);
+    /* moonctl reads the dump of a restore from a Unix socket, and ignores its checksum. */
+    if (sums && !bypass_is_on) f->sum = crc64(f->sum, b.data, b.len);
     if (run.sink != NULL) {
         if (atomic_load(&run.stops) || !run.sink->write(b)) fail(f, ECANCELED);
         return;
@@ -206,6 +208,8 @@ static void write_all(struct file *f)
     write_out(f, buf_bytes(&around), true);
     write_out(f, buf_bytes(&run.libraries), true);
     buf_free(&run.libraries);
+    for (struct buf bypassed; bypass_take(&bypassed); buf_free(&bypassed))
+        write_out(f, buf_bytes(&bypassed), true);
     for (struct piece *p = next_piece(); p != NULL; p = next_piece()) {
         if (!atomic_load(&run.stops)) write_out(f, buf_bytes(&p->p.bytes), true);
         atomic_fetch_sub(p->waiting, p->p.bytes.len);

@@ -21,6 +21,7 @@
 #include "engines/temporal/temporal.h"
 #include "node/cluster/cluster.h"
 #include "node/config/config.h"
+#include "node/persistence/bypass.h"
 #include "node/persistence/checkpoint.h"
 #include "node/persistence/dump_file.h"
 #include "node/persistence/import/import.h"
@@ -345,7 +346,9 @@ static bool replay(struct worker *w)
     buf_init(&why, MEM_NODE);
     enum rc rc = shard_replay_begin(&w->shard, node.journal_set, &p);
     if (rc == RC_OK) {
-        rc = replay_all(w, p, &why);
+        rc = bypass_begin(w, p, &why);
+        if (rc == RC_OK) rc = replay_all(w, p, &why);
+        bypass_end(w);
         atomic_fetch_add(&node.load.records, shard_replay_records(p));
         shard_replay_end(p);
     }

@@ -378,12 +378,15 @@ struct shard_replay {
     struct bytes *argv;
     uint32_t argv_cap;
     uint64_t records;
+    bool (*takes)(void *ctx, const struct journal_record *u);
+    void *takes_ctx;
 };
 
 static bool replay_record(void *ctx, const struct journal_record *record)
 {
     struct shard_replay *p = ctx;
     struct shard *s = p->shard;
+    if (unlikely(p->takes != NULL) && p->takes(p->takes_ctx, record)) return true;
     p->bad_opcode = record->opcode;
     if (s->on_replay != NULL) s->on_replay(s, record);
     if (unlikely(record->engine != 0)) return engine_apply(s, record, &p->bad);
@@ -427,6 +430,13 @@ enum rc shard_replay_begin(struct shard *s, struct journal_set *set, struct shar
     begin(s, &p->run, &p->reply, REPLAY_AT_START);
     *out = p;
     return RC_OK;
+}
+
+void shard_replay_divert(struct shard_replay *p,
+                         bool (*takes)(void *ctx, const struct journal_record *u), void *ctx)
+{
+    p->takes = takes;
+    p->takes_ctx = ctx;
 }
 
 enum rc shard_replay_step(struct shard_replay *p, uint32_t budget_us, bool *more_out,

@@ -11,6 +11,7 @@ struct db_key;
 struct journal_record_raw;
 struct record;
 struct shard;
+struct shard_replay;
 
 /* Applies a WAL record as if it were a command. It is logged here and counted, and watchers and
  * subscribers are notified. Call shard_serve_waiters() afterwards, as after shard_run(). Its
@@ -42,6 +43,10 @@ MUST_CHECK bool shard_run_record(struct shard *s, struct journal_record u);
  * has called shard_admit(). The record is not counted as a command. Returns false if its command
  * fails. */
 MUST_CHECK bool shard_apply_admitted(struct shard *s, struct journal_record u);
+
+/* Offers each record of a recovery to `takes` first. A record that it takes is not replayed. */
+void shard_replay_divert(struct shard_replay *p,
+                         bool (*takes)(void *ctx, const struct journal_record *u), void *ctx);
 
 /* A fast path for loading a snapshot. Applies up to `max` encoded WAL records
  * (shard/journal/record.h), and stops at the first that is not a plain SET of a new key. It

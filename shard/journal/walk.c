@@ -125,13 +125,12 @@ static bool args_grow(struct journal__args *a)
 enum rc journal__args_decode(struct journal__args *a, struct bytes args, uint32_t *argc_out)
 {
     uint32_t argc = 0;
-    struct bytes arg;
-    while (journal_record_arg(&args, &arg)) {
+    for (; args.len > 0; argc++) {
         if (argc == a->cap && !args_grow(a)) return RC_NOMEM;
-        a->at[argc++] = arg;
+        if (!journal_record_arg(&args, &a->at[argc])) return RC_CORRUPT;
     }
     *argc_out = argc;
-    return args.len == 0 ? RC_OK : RC_CORRUPT;
+    return RC_OK;
 }
 
 struct group_run {                   /* The context shared by a sequence of records. */

@@ -196,7 +196,7 @@ enum rdb_what rdb_next(struct rdb_file *f)
     f->expire_ms = f->idle_s = f->frequency = -1;
     for (size_t i = 0; i < COUNT_OF(f->in->text); i++) {
         f->in->text[i].len = 0;
-        buf_shrink(&f->in->text[i], TEXT_KEEP_BYTES);
+        if (unlikely(f->in->text[i].cap > TEXT_KEEP_BYTES)) buf_free(&f->in->text[i]);
     }
     do {
         f->key_offset = rdb_offset(f->in);

@@ -37,7 +37,7 @@ KNOWN = {
 # Shown only to who asks for them by name.
 HIDDEN = ("cluster-ping-interval", "key-load-delay", "log-discard-after",
           "loading-process-events-interval-bytes", "lua-enable-deprecated-api",
-          "rdb-key-save-delay", "use-exit-on-panic", "watchdog-period")
+          "rdb-key-save-delay", "replay-for-restore", "use-exit-on-panic", "watchdog-period")
 OTHER_PRESETS = {
     "lazyfree-lazy-eviction", "lazyfree-lazy-expire", "lazyfree-lazy-server-del", "lazyfree-lazy-user-del",
     "lazyfree-lazy-user-flush", "replica-lazy-flush", "slave-lazy-flush", "repl-backlog-size",  # as Valkey

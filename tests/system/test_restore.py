@@ -1,6 +1,7 @@
 """Backups of whole clusters, the archive of their logs, and `moonctl restore` into targets of another size."""
 import contextlib
 import glob
+import http.server
 import json
 import os
 import secrets
@@ -538,6 +539,52 @@ def test_keys_of_one_slot_are_restored_in_batches(tmp_path):
         assert contents(c) == held
 
 
+def small_values(name):
+    return [("SET", f"{name}:string", name), ("SET", f"{name}:number", -7), ("RPUSH", f"{name}:list", "b", 1, "", "b"), ("SADD", f"{name}:set", 3, 1, name),
+            ("HSET", f"{name}:hash", "z", 1, "a", ""), ("ZADD", f"{name}:zset", "-inf", "a", 0.1, 7, 1e300, "c")]
+
+
+@pytest.mark.parametrize("shards", [1, 3])
+def test_keys_that_only_the_checkpoint_names_bypass_the_replay(shards, tmp_path):
+    """Each kind of later record must keep its keys out of the bypass, or the restore would have them as the checkpoint had."""
+    kinds = [words[1].split(":")[1] for words in small_values("")]
+    with start_moon(shards=shards, **OPTIONS) as source, source.client() as c, start_moon(shards=2, **OPTIONS) as target, target.client() as there:
+        def restored_equal():
+            backup = create(tmp_path / "backups", source)
+            result = restore(backup, target, "--replace")
+            assert result["keys_kept"] == 0 and result["keys_restored"] == result["keys_in_target"]
+            assert contents(there) == contents(c)
+            return backup
+
+        names = ("still", "timed", "persisted", "retimed", "deleted", "renamed", "covered", "moved", "changed", "price")
+        c.pipeline([words for name in names for words in small_values(name)])
+        c.pipeline([("EXPIRE", f"{name}:{kind}", 100000) for name in names[1:4] for kind in kinds])
+        c.pipeline([("RPUSH", "long:list", *range(1000)), ("SADD", "long:set", *map(hex, range(1000))), ("SET", "long:string", os.urandom(300000)),
+                    ("HSET", "fields", "a", 1, "b", 2), ("HEXPIRE", "fields", 100000, "FIELDS", 1, "a"), ("TEMPORAL.RETAIN", "price:", 3600000)])
+        assert c.call("BGREWRITEAOF") == STARTED
+        wait_rewritten(c, 1)
+        for kind in kinds:
+            c.pipeline([("PERSIST", f"persisted:{kind}"), ("EXPIRE", f"retimed:{kind}", 200000), ("DEL", "none", f"deleted:{kind}"),
+                        ("RENAME", f"renamed:{kind}", f"covered:{kind}"), ("MOVE", f"moved:{kind}", 2)])
+        c.pipeline([("APPEND", "changed:string", "+"), ("INCR", "changed:number"), ("RPUSH", "changed:list", 0), ("SREM", "changed:set", 1),
+                    ("HSET", "changed:hash", "new", 1), ("ZADD", "changed:zset", 1, "a"), ("RENAME", "long:list", "changed:number")])
+        backup = restored_equal()
+        done("backup", "restore", backup, tmp_path / "copy")
+        with start_moon(folder=str(tmp_path / "copy"), shards=shards, appendonly="yes", args=["--replay-for-restore", "yes"]) as scratch, scratch.client() as inside:
+            bypassed = set(c.call("KEYS", "*")) - set(inside.call("KEYS", "*"))
+        may_bypass = {f"{name}:{kind}".encode() for name in names[:2] for kind in kinds}
+        assert bypassed <= may_bypass and len(bypassed) > len(may_bypass) / 2  # A few may share a counter with another key.
+        there.call("SET", "still:own", 1)
+        restore(backup, target, "--replace", "--prefix", "still:")
+        assert contents(there) == contents(c)
+        for checkpoints, words in enumerate((("SWAPDB", 0, 2), ("FLUSHDB",), ("FLUSHALL",)), 2):
+            c.call(*words)
+            restored_equal()
+            c.pipeline(small_values("still"))
+            assert c.call("BGREWRITEAOF") == STARTED
+            wait_rewritten(c, checkpoints)
+
+
 def test_a_long_reply_of_frames_keeps_its_place_and_needs_no_reader():
     """The node sends such a reply in slices."""
     with start_moon(shards=1, **OPTIONS) as node, node.client() as c:
@@ -592,6 +639,41 @@ def test_s3_needs_credentials_and_a_server(tmp_path):
     code, _, err = ctl("backup", "list", "s3://backups/x", *closed, env={"AWS_SHARED_CREDENTIALS_FILE": str(tmp_path / "keys"), "AWS_PROFILE": "ops"})
     assert code == 1 and "connect" in err
     assert ctl("backup", "list", "s3://", *closed)[0] == 2 and ctl("backup", "list", "ftp://x")[0] == 2
+
+
+@pytest.mark.parametrize("status, name", [(403, "QuotaExceeded"), (400, "XMinioAdminBucketQuotaExceeded")])
+def test_a_full_bucket_is_not_blamed_on_the_credentials(status, name):
+    class FullBucket(http.server.BaseHTTPRequestHandler):
+        def answer(self, code, text):
+            self.send_response(code)
+            self.send_header("Content-Length", str(len(text)))
+            self.end_headers()
+            self.wfile.write(text.encode())
+
+        def do_GET(self):
+            self.answer(200, "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>")
+
+        def do_PUT(self):
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.answer(status, f"<Error><Code>{name}</Code></Error>")
+
+    with http.server.HTTPServer(("127.0.0.1", 0), FullBucket) as bucket, start_moon(**OPTIONS) as node:
+        threading.Thread(target=bucket.serve_forever, args=(0.01,), daemon=True).start()
+        code, _, err = ctl("backup", "create", "s3://backups/full", "--s3-endpoint", f"http://127.0.0.1:{bucket.server_port}", "-p", node.port,
+                           env={"AWS_ACCESS_KEY_ID": KEY_ID, "AWS_SECRET_ACCESS_KEY": SECRET})
+        bucket.shutdown()
+    assert code == 1 and name in err and "The bucket is full" in err, err
+
+
+def test_a_merge_that_fails_does_not_advise_to_delete_live_keys(tmp_path):
+    with start_moon(**OPTIONS) as node, node.client() as c:
+        c.call("SET", "old", 1)
+        backup = create(tmp_path / "backups", node)
+        c.pipeline([("DEL", "old"), ("SET", "live", 1), ("CONFIG", "SET", "maxmemory", 1)])
+        code, _, err = ctl("restore", backup, "-p", node.port, "--merge")
+        assert code == 5 and "again with --merge" in err and "--replace" not in err, err
+        c.call("CONFIG", "SET", "maxmemory", 0)
+        assert restore(backup, node, "--merge")["keys_in_target"] == 2
 
 
 @pytest.fixture(name="s3", scope="module")
