@@ -386,7 +386,9 @@ static void cron(struct timer *t)
 {
     struct worker *w = container_of(t, struct worker, cron);
     int64_t now_ms = reactor_now_ms(&w->shard.reactor);
-    reactor_arm(&w->shard.reactor, t, 1000);
+    /* On whole seconds a sleeping thread wakes once for all its timers. */
+    timer_arm(w->shard.reactor.timers, t,
+              (reactor_mono_ms(&w->shard.reactor) + 1500) / 1000 * 1000);
     if (unlikely(atomic_load_explicit(&node.cron_paused, memory_order_relaxed))) return;
     sample_ops(w, now_ms);
     stamps_rest(w->shard.stamps);

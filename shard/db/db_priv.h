@@ -57,6 +57,7 @@ struct keyspace {
     uint64_t expire_at; /* where active expiry goes on; see expire.c */
     int64_t epoch_ms;   /* zero of the deadlines' units; -1: not set yet */
     int64_t attributed; /* bytes ever given to slots: open entries may overlap */
+    int64_t quiet_ms;   /* Deadlines from this time on leave has_deadlines alone; 0: none do. */
     bool has_deadlines; /* db_may_expire() */
     bool tells;         /* of each db_open(): to on_open, the walk or the tier */
     db_opened *on_open; /* NULL: nobody is told */

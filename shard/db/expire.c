@@ -15,6 +15,7 @@
  * Small and seldom: memory is taken with mem_alloc(), which aborts, so committing a change of an
  * expiry cannot fail half-way. */
 #include "shard/db/db_priv.h"
+#include "shard/db/upkeep.h"
 
 #define UNIT_MS 16
 #define NONE UINT32_MAX
@@ -327,7 +328,7 @@ void db__deadline_add(struct keyspace *ks, struct database *db, uint16_t slot, u
 {
     if (unlikely(ks->epoch_ms == -1)) ks->epoch_ms = expire_ms - EPOCH_LEAD_UNITS * UNIT_MS;
     if (unlikely(db->deadlines == NULL)) db->deadlines = deadlines_new();
-    ks->has_deadlines = true;
+    if (ks->quiet_ms == 0 || expire_ms < ks->quiet_ms) ks->has_deadlines = true;
     struct deadlines *d = db->deadlines;
     struct table *t = db__table(db, slot);
     uint32_t unit = unit_of(ks, expire_ms);
@@ -346,8 +347,21 @@ bool db_may_expire(const struct keyspace *ks)
 void db_count_deadlines(struct keyspace *ks)
 {
     ks->has_deadlines = false;
+    ks->quiet_ms = 0;
     for (uint32_t i = 0; i < ks->databases && !ks->has_deadlines; i++)
         ks->has_deadlines = ks->db[i].expires + ks->db[i].timed > 0;
+}
+
+bool db_postpone_expiry(struct keyspace *ks, int64_t until_ms)
+{
+    uint32_t until = unit_of(ks, until_ms);
+    for (uint32_t i = 0; i < ks->databases; i++) {
+        const struct deadlines *d = ks->db[i].deadlines;
+        if (d != NULL && min_of(d->groups, GROUPS) <= until) return false;
+    }
+    ks->has_deadlines = false;
+    ks->quiet_ms = until_ms;
+    return true;
 }
 
 /* Bucket `before` was split off another one, which gave it its expiry bit. */

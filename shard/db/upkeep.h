@@ -1,4 +1,4 @@
-/* shard/db/upkeep.h: what eviction and compaction need of the keyspace beside db.h. */
+/* shard/db/upkeep.h: what expiry, eviction and compaction need of the keyspace beside db.h. */
 #ifndef MOON_DB_UPKEEP_H
 #define MOON_DB_UPKEEP_H
 
@@ -9,6 +9,10 @@
 /* As db_sample(), from one slot. */
 void db_sample_slot(const struct keyspace *ks, uint8_t db, uint16_t slot, bool expiring,
                     uint32_t want, struct rng *rng, db_sampled *each, void *ctx);
+
+/* Returns true if no key or field expires before until_ms. db_may_expire() is then false until one
+ * gets an earlier time, or db_count_deadlines() is called. */
+bool db_postpone_expiry(struct keyspace *ks, int64_t until_ms);
 
 /* One lap of compaction over all keys. Zeroed, it stands at the start. */
 struct db_lap {

@@ -224,7 +224,7 @@ struct shard {
     struct task free_task;
     struct task expire_task;
     struct timer expire_timer;
-    bool expiry_rests; /* No key has a TTL, so the expiry timer is off. */
+    bool expiry_rests; /* No key expires soon, so the expiry timer is slow or off. */
     int64_t expire_now_ms;
     /* Keyspace events go to on_event() after they are logged; exec.h says when clients may see
      * them. These three fields are the same on all shards. */

@@ -1,5 +1,6 @@
 /* A shard's background work: active expiry, and freeing large values in slices. Both are tasks
  * with a time budget on the shard's thread, and change keys through the same API as commands. */
+#include "shard/db/upkeep.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
 
@@ -86,6 +87,13 @@ static void expire_tick(struct timer *t)
     s->expiry_rests = !db_may_expire(s->ks);
     /* Leave the timer off, so that an idle thread does not wake ten times a second. */
     if (s->expiry_rests) return;
+    /* If nothing expires soon, look again on the next whole second, when the WAL's timer wakes the
+     * thread anyway. */
+    s->expiry_rests = db_postpone_expiry(s->ks, reactor_now_ms(&s->reactor) + 1000);
+    if (s->expiry_rests) {
+        timer_arm(s->reactor.timers, t, (reactor_mono_ms(&s->reactor) / 1000 + 1) * 1000);
+        return;
+    }
     if (atomic_load_explicit(&s->shared->active_expire, memory_order_relaxed))
         task_wake(&s->reactor.tasks, &s->expire_task);
     timer_arm(s->reactor.timers, t, s->reactor.mono_ns / 1000000 + EXPIRE_PERIOD_MS);

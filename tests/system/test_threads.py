@@ -3,6 +3,7 @@ import contextlib
 import os
 import re
 import threading
+import time
 
 import pytest
 
@@ -53,6 +54,20 @@ def begin_script(c, *words):
     before = cpu_ns()
     c.send(encode(words))
     until(lambda: cpu_ns() > before + 30_000_000 or has_reply(c))
+
+
+def test_distant_ttls_do_not_wake_a_thread_ten_times_a_second():
+    key = key_on(3, 4)
+    with node_of(4, "load") as node, node.client() as c:
+        def is_calm():
+            begun, before = time.monotonic(), by_shard(c, "sleeps")[3]
+            time.sleep(1)
+            return by_shard(c, "sleeps")[3] - before <= 2 + 3 * (time.monotonic() - begun)
+
+        c.call("SET", key, "v", "EX", 10000)
+        assert any(is_calm() for _ in range(5))
+        c.call("PEXPIRE", key, 50)
+        until(lambda: c.call("DBSIZE") == 0)
 
 
 @pytest.mark.parametrize("io", IOS)
