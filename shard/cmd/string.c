@@ -135,7 +135,7 @@ static void run_strlen(struct exec *x)
 
 /* ---- counters */
 
-static void add_integer(struct exec *x, int64_t delta)
+__attribute__((flatten)) static void add_integer(struct exec *x, int64_t delta)
 {
     struct change c;
     int64_t value = 0;

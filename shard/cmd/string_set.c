@@ -209,7 +209,8 @@ static void log_set(struct exec *x, const struct change *c, struct bytes value, 
     exec_log(x, c, OP_SET, args, n);
 }
 
-static void set_plain(struct exec *x, struct bytes key, struct bytes value, int64_t expire_ms)
+__attribute__((flatten)) static void set_plain(struct exec *x, struct bytes key, struct bytes value,
+                                               int64_t expire_ms)
 {
     struct change c;
     exec_open(x, key, &c);
