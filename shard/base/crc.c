@@ -1,12 +1,15 @@
 /* shard/base/crc.c: three checksums, eight bytes per step by tables ("slicing by 8": table k holds
  * the effect of a byte that k more bytes follow). The tables are computed before main() runs.
  *
- *   crc16   XMODEM: polynomial 0x1021, high bit first, start 0
+ *   crc16   XMODEM: polynomial 0x1021, high bit first, start 0; by carry-less multiplication where it can
  *   crc32c  Castagnoli: reflected 0x82f63b78, start and result inverted; by the processor where it can
  *   crc64   Jones: reflected 0x95ac9329ac4bc9b5, start as given, result as it is */
 #include "shard/base/crc.h"
 #include "shard/base/codec.h"
 
+#ifdef __x86_64__
+#include <tmmintrin.h>
+#endif
 #ifdef __aarch64__
 #include <arm_acle.h>
 #include <sys/auxv.h>
@@ -52,9 +55,75 @@ static void tables_next(uint32_t k)
     }
 }
 
+#ifdef __x86_64__
+/* CRC16 by carry-less multiplication, for keys of 16 bytes or more. P is its polynomial. */
+static struct {
+    __m128i fold;   /* x^128 and x^192 modulo P. */
+    __m128i reduce; /* x^64 modulo P, and the quotient x^80 / P without its top bit. */
+    __m128i poly;
+    size_t from; /* The least length for this method, or SIZE_MAX if the CPU lacks it. */
+} clmul16 = {.from = SIZE_MAX};
+
+/* Returns x^n modulo P. The low 64 bits of the quotient go to *quotient_out. */
+static long long divide_power(uint32_t n, uint64_t *quotient_out)
+{
+    uint32_t rest = 1;
+    for (*quotient_out = 0; n > 0; n--) {
+        rest <<= 1;
+        *quotient_out = *quotient_out << 1 | rest >> 16;
+        if (rest >> 16 != 0) rest ^= 0x11021;
+    }
+    return rest;
+}
+
+static void clmul16_start(void)
+{
+    uint64_t quotient, unused;
+    (void)divide_power(80, &quotient);
+    clmul16.fold = _mm_set_epi64x(divide_power(192, &unused), divide_power(128, &unused));
+    clmul16.reduce = _mm_set_epi64x((long long)quotient, divide_power(64, &unused));
+    clmul16.poly = _mm_cvtsi32_si128(0x1021);
+    clmul16.from = 16;
+}
+
+/* Multiplies a half of a with a half of b. An intrinsic would prevent inlining into the callers. */
+#define CLMUL(a, b, halves)                                                                        \
+    ({                                                                                             \
+        __m128i product_ = (a);                                                                    \
+        __asm__ volatile("pclmulqdq %2, %1, %0" : "+x"(product_) : "m"(b), "i"(halves));           \
+        product_;                                                                                  \
+    })
+
+/* Loads the first n of 16 readable bytes as a big-endian number. */
+HOT_INLINE __m128i load_reversed(const uint8_t *p, size_t n)
+{
+    static const int8_t order[32] = {15, 14, 13, 12, 11, 10, 9,  8,  7,  6,  5,
+                                     4,  3,  2,  1,  0,  -1, -1, -1, -1, -1, -1,
+                                     -1, -1, -1, -1, -1, -1, -1, -1, -1, -1};
+    return _mm_shuffle_epi8(_mm_loadu_si128((const void *)p),
+                            _mm_loadu_si128((const void *)(order + 16 - n)));
+}
+
+HOT_INLINE uint16_t crc16_clmul(const uint8_t *p, size_t len)
+{
+    size_t at = (len - 1) % 16 + 1;
+    __m128i x = load_reversed(p, at);
+    for (; at < len; at += 16)
+        x = CLMUL(x, clmul16.fold, 0x00) ^ CLMUL(x, clmul16.fold, 0x11) ^ load_reversed(p + at, 16);
+    /* Fold the high half into the low one, twice, and take the remainder by Barrett's method. */
+    __m128i folded = CLMUL(x, clmul16.reduce, 0x01);
+    x ^= folded ^ CLMUL(folded, clmul16.reduce, 0x01);
+    x ^= _mm_srli_si128(CLMUL(x, clmul16.reduce, 0x10), 8);
+    return (uint16_t)_mm_cvtsi128_si32(CLMUL(x, clmul16.poly, 0x00));
+}
+#endif
+
 uint16_t crc16(const void *data, size_t len)
 {
     const uint8_t *p = data;
+#ifdef __x86_64__
+    if (len >= clmul16.from) return crc16_clmul(p, len);
+#endif
     uint32_t crc = 0;
     for (; len >= 8; len -= 8, p += 8) {
         crc = (uint32_t)(table16[7][p[0] ^ crc >> 8] ^ table16[6][p[1] ^ (crc & 0xff)] ^
@@ -116,6 +185,7 @@ __attribute__((constructor(101))) static void crc_start(void)
         tables_next(k);
 #ifdef __x86_64__
     __builtin_cpu_init();
+    if (__builtin_cpu_supports("pclmul")) clmul16_start();
     if (__builtin_cpu_supports("sse4.2")) crc32c_raw = crc32c_raw_sse42;
 #elif defined(__aarch64__)
     if (getauxval(AT_HWCAP) & HWCAP_CRC32) crc32c_raw = crc32c_raw_arm;
