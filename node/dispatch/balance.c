@@ -29,8 +29,10 @@
 #define FIRST_GROWS_AT 85u
 #define GROWS_AT 70u
 #define SHRINKS_AT 55u
-/* With this much serial work, further threads would mostly wait for each other. */
-#define SERIAL_MAX 55u
+/* With this much serial work, further threads would mostly wait for each other. Their number then
+ * does not grow for SERIAL_NS, because such loads come in bursts. */
+#define SERIAL_MAX 45u
+#define SERIAL_NS (500 * MS)
 
 enum trend { STEADY, GROWS, SHRINKS, FUTILE, UNEVEN };
 
@@ -110,8 +112,7 @@ static enum trend trend_of(const struct usage *u, uint32_t active)
     uint32_t half = (active + 1) / 2;
     if (active > most_active() || (active > 1 && u->work < half * SHRINKS_AT)) return SHRINKS;
     if (active > 1 && u->work < half * 110 && u->waiting > u->work / 2) return FUTILE;
-    if (active < most_active() && u->serial < SERIAL_MAX &&
-        u->work >= active * (active == 1 ? FIRST_GROWS_AT : GROWS_AT))
+    if (active < most_active() && u->work >= active * (active == 1 ? FIRST_GROWS_AT : GROWS_AT))
         return GROWS;
     return u->most >= FIRST_GROWS_AT && u->least < u->most / 3 ? UNEVEN : STEADY;
 }
@@ -135,6 +136,8 @@ static void follow_load(uint32_t active, uint64_t now_ns)
                                         [UNEVEN] = EVEN_OUT_AFTER_NS};
     struct usage u = measure(active, now_ns - load.looked_ns);
     enum trend trend = trend_of(&u, active);
+    if (u.serial >= SERIAL_MAX && load.futile_until_ns < now_ns + SERIAL_NS)
+        load.futile_until_ns = now_ns + SERIAL_NS;
     if (trend != load.trend) load.trend_ns = load.looked_ns;
     load.trend = trend;
     if (now_ns - load.trend_ns < lasts_ns[trend]) return;
