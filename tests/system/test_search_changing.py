@@ -116,8 +116,46 @@ def test_a_cursor_judges_changed_documents_again(order):
         c.pipeline([("HSET", f"d{closed}", "status", "closed"), ("HSET", f"d{reworded}", "t", "new word"), document(f"d{moved}", 77, "open"),
                     ("DEL", f"d{deleted}")])
         found = [pairs_of(row) for row in page[1:] + c.call("FT.CURSOR", "READ", "i", cursor, "COUNT", 100)[0][1:]]
-        check(found, 27 if order else 28, is_sorted=bool(order))
+        check(found, 28, is_sorted=False)
+        assert not order or [int(one["n"]) for one in found] == [77 if i == moved else i for i in range(30) if i not in (closed, deleted)]
         assert [int(one["n"]) for one in found if one["t"] == b"new word"] == [reworded]
+
+
+def test_a_cursor_finds_a_document_by_a_word_that_is_newer_than_the_cursor():
+    with start_moon(shards=2) as node, node.client() as c:
+        c.call("FT.CREATE", "i", *SCHEMA)
+        for others in (0, 3000):  # The second is more than a shard remembers.
+            c.pipeline([document(f"d{i}", i, "open", "word") for i in range(3)])
+            _, cursor = c.call("FT.AGGREGATE", "i", "wor*", "ADDSCORES", "LOAD", "*", "SORTBY", 1, "@n", "WITHCURSOR", "COUNT", 1)
+            c.call("HSET", "d2", "t", f"worn{others} " + " ".join(f"other{i}" for i in range(others)))
+            assert [pairs_of(row)["n"] for row in c.call("FT.CURSOR", "READ", "i", cursor, "COUNT", 10)[0][1:]] == [b"1", b"2"]
+
+
+@pytest.mark.parametrize("query", [("wor* | only*", "SORTBY", "n", "WITHSCORES"), ("wor* | only*", "SORTBY", "n"),
+                                   ("@status:{open}=>[KNN 10 @v $b]", *ORIGIN), ("*=>[KNN 10 @v $b]", *ORIGIN),
+                                   ("@v:[VECTOR_RANGE 1e9 $b]", "SORTBY", "n", *ORIGIN)], ids=["scored", "pattern", "filtered", "knn", "range"])
+@pytest.mark.parametrize("rounds", [40, pytest.param(1000, marks=pytest.mark.full)])
+def test_a_document_that_matches_in_every_version_is_found(node, query, rounds):
+    done = threading.Event()
+
+    def write(client):
+        for n in itertools.takewhile(lambda _: not done.is_set(), itertools.count(0, 2)):
+            client.pipeline([("MULTI",), ("DEL", "first"), document("first", -0.5, "open", f"only{n}"), ("EXEC",),
+                             ("HSET", "first", "t", f"only{n + 1}")])
+
+    def read(client):
+        try:
+            for _ in range(rounds):
+                assert client.call("FT.SEARCH", "i", *query, "NOCONTENT").count(b"first") == 1
+        finally:
+            done.set()
+
+    with node.client() as c:
+        c.call(*document("first", -0.5, "open", "only"))
+        try:
+            together(client_of(node, write), client_of(node, read))
+        finally:
+            c.call("DEL", "first")
 
 
 @pytest.mark.parametrize("procedure", ["db.idx.fulltext.queryNodes('N', 'open')", "db.idx.vector.queryNodes('N', 'v', 20, vecf32([0, 0]))"])

@@ -2,7 +2,7 @@
  * A cursor holds what the steps have used of each row; the fields that are only shown are read for each page.
  *
  * If a document has changed by then, a query without a cursor is repeated with whole rows. A
- * cursor has the changed rows made again, and leaves out those that no longer fit their places. */
+ * cursor has the changed rows made again, in their old places, and leaves out those that no longer match. */
 #include <math.h>
 #include <pthread.h>
 #include <stdio.h>
@@ -347,16 +347,14 @@ static struct value *complete_row(const struct columns *c, const struct value *r
 }
 
 /* Takes a row that was made again through the steps that the shard has left. Returns false if it
- * is filtered out now, or would be sorted elsewhere. */
-static bool keeps_place(struct page *p, struct value *row, const struct value *was)
+ * is filtered out now. */
+static bool passes_steps(struct page *p, struct value *row)
 {
     struct result *s = p->result;
     for (const struct step *step = s->a.shared; step != NULL; step = step->next)
         if ((step->kind == STEP_APPLY || step->kind == STEP_FILTER) &&
             !steps_take(step, step->next, row, &p->values, &s->why))
             return false;
-    for (const struct step *step = s->a.shared; step != NULL; step = step->next)
-        if (step->kind == STEP_SORT && rows_compare(row, was, step) != 0) return false;
     return true;
 }
 
@@ -400,7 +398,7 @@ static void replace_changed(void *page)
     for (uint32_t i = 0; i < s->page && s->why.len == 0; i++) {
         const struct value *was = s->rows.v[s->at + i];
         struct value *row = p->rows[i] == NULL ? find_row(s, &p->made, key_of(s, was)) : NULL;
-        if (row != NULL && stamp_of_row(s, row) != 0 && keeps_place(p, row, was)) p->rows[i] = row;
+        if (row != NULL && stamp_of_row(s, row) != 0 && passes_steps(p, row)) p->rows[i] = row;
     }
 }
 

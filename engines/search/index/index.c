@@ -528,8 +528,14 @@ static void add_doc(struct index *ix, const struct db_key *key, const struct val
     struct doc *doc = docs_add(&ix->docs, key);
     const char *why;
     stamp_doc(ix, doc);
-    for (struct reading *r = ix->readings; r != NULL; r = r->next)
-        if (was_removed(r, key->name)) docset_add(&r->told, doc->number);
+    for (struct reading *r = ix->readings; r != NULL; r = r->next) {
+        /* A query that pauses in this window judges the document before it reports it. */
+        uint32_t at = doc->number - r->base;
+        if (was_removed(r, key->name))
+            docset_add(&r->told, doc->number);
+        else if (at < WINDOW_DOCS)
+            r->found[at / 64] |= UINT64_C(1) << at % 64;
+    }
     for (uint32_t i = 0; i < ix->def->fields_count; i++)
         if (!put_value(ix, i, doc, now->v[i], &why)) {
             give_up(ix, doc, NULL, now, i, why);

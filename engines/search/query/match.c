@@ -57,6 +57,8 @@ struct match {
     bool is_plain; /* the score of a document is that of its words */
     enum stage stage;
     uint32_t began, judged; /* The index's stamps at the start, and for the current window. */
+    /* The index's next document number when the KNN's first filter was begun, and when the parts last caught up. */
+    uint32_t first_end, known_end;
     uint32_t knn_tries;
     struct near *nears, *near; /* all; the one that is searched */
     uint32_t knn_field;
@@ -682,6 +684,28 @@ static COLD uint64_t tell_changed(struct match *m, const struct visit *v, uint32
     return bits;
 }
 
+/* Lets the query see the documents that were added or reworded while it paused. */
+static COLD void catch_up(struct match *m)
+{
+    const struct docs *docs = &m->ix->docs;
+    for (uint32_t number = m->known_end; m->nears != NULL && number < docs->end; number++)
+        if (docs_at(docs, number) != NULL) measure_nears(m, docs_at(docs, number));
+    m->known_end = docs->end;
+    rewind_parts(m, m->q->root);
+}
+
+/* Such documents have the highest numbers, so the query catches up only in the last windows. */
+static uint32_t next_window(struct match *m)
+{
+    if (m->next == NO_DOC) return NO_DOC;
+    uint32_t base = next(m, m->q->root, m->next), end = m->ix->docs.end;
+    if (likely(end == m->known_end) || end <= m->next ||
+        base / WINDOW_DOCS < m->known_end / WINDOW_DOCS)
+        return base;
+    catch_up(m);
+    return next(m, m->q->root, m->next);
+}
+
 /* ---- Reporting matches */
 
 /* The 64 documents from `at` on in the window, for the filter of KNN. Most still have their first number and go as one word. */
@@ -760,7 +784,7 @@ static bool do_windows(struct match *m, const struct visit *v, uint64_t until)
     if (m->word < WINDOW_WORDS) memset(m->unwanted, 0, sizeof m->unwanted);
     while (true) {
         if (m->word == WINDOW_WORDS && !m->too_costly) {
-            uint32_t base = m->next == NO_DOC ? NO_DOC : next(m, m->q->root, m->next);
+            uint32_t base = next_window(m);
             if (base == NO_DOC) return false;
             m->next = base > NO_DOC - 2 * WINDOW_DOCS ? NO_DOC : base + WINDOW_DOCS;
             m->reading.base = base;
@@ -877,6 +901,35 @@ static COLD bool hits_hold(struct match *m, const struct vector_hit *hits, uint3
     return hold;
 }
 
+/* Reports the matches that were added during a KNN and are not among its hits. One of them may
+ * replace a hit that was deleted. The caller keeps the k nearest of all that it is told. */
+static COLD void tell_added(struct match *m, const struct visit *v, const struct vector_hit *hits,
+                            uint32_t count)
+{
+    const struct docs *docs = &m->ix->docs;
+    struct docset told = {0};
+    double *scores = m->reading.scores;
+    struct doc_window w = {.base = NO_DOC};
+    for (uint32_t i = 0; i < count; i++)
+        if (hits[i].doc >= m->first_end) docset_add(&told, hits[i].doc);
+    catch_up(m);
+    for (uint32_t number = m->first_end; number < docs->end; number++) {
+        const struct doc *doc = docs_at(docs, number);
+        uint32_t at = number % WINDOW_DOCS;
+        if (doc == NULL || doc->first < m->first_end || docset_has(&told, doc->first)) continue;
+        if (w.base != number - at) {
+            w = (struct doc_window){.base = number - at};
+            judge_window(m, &w, scores, v->now_ms);
+        }
+        if (!(w.bits[at / 64] >> at % 64 & 1)) continue;
+        double distance = measure(m, m->knn_field, doc, m->q->knn.blob);
+        measure_nears(m, doc);
+        if (!isnan(distance))
+            v->each(v->ctx, doc, score_of(m, doc, scores != NULL ? scores[at] : 0), distance);
+    }
+    docset_free(&told);
+}
+
 static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
 {
     if (m->search == NULL) {
@@ -902,6 +955,7 @@ static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
         double distance = distance_of(m, m->knn_field, hits[i].distance);
         if (match_still_holds(m, doc, &score, &distance)) v->each(v->ctx, doc, score, distance);
     }
+    if (hold && unlikely(m->first_end != m->ix->docs.end)) tell_added(m, v, hits, count);
     field_search_free(m->search);
     m->search = NULL;
     return !hold && !plan_repeat_knn(m->q->plan);
@@ -997,7 +1051,9 @@ static bool count_word(const struct index *ix, const struct query *q, struct mat
     const struct node *n = word_at(q->root, c->at);
     if (n == NULL || ix->text == NULL) return false;
     struct text_term term = term_of(ix->def, n);
-    return term.fields != 0 && text_count_some(ix->text, &term, c->each[c->at], &c->steps);
+    if (term.fields == 0) return false;
+    if (!c->steps.begun) text_mark_counts(ix->text, &term, c->each[c->at]);
+    return text_count_some(ix->text, &term, c->each[c->at], &c->steps);
 }
 
 bool match_count(const struct index *ix, const struct query *q, struct match_counts *c,
@@ -1100,6 +1156,7 @@ static bool open_nearest(struct match *m, struct buf *why)
     if (m->q->root->kind == NODE_ALL && !filters_keys(m->q) &&
         !docs_may_have_expired(&m->ix->docs, index_time_ms(m->host, m->ix)))
         return true;
+    m->first_end = plan_filter_end(m->q->plan, m->ix->stores[m->knn_field].vectors, m->first_end);
     m->has_filtered = !m->has_scores && m->nears == NULL &&
                       plan_take_filter(m->q->plan, &m->ix->stores[m->knn_field], &m->filter);
     if (!m->has_filtered) knn_filter_init(&m->filter, m->ix);
@@ -1117,6 +1174,7 @@ bool match_open(struct engine_host *host, struct index *ix, struct query *q, str
     m->ix = ix;
     m->q = q;
     m->began = ix->stamp;
+    m->first_end = m->known_end = ix->docs.end;
     m->skip_score = NAN;
     m->is_plain = ix->def->score == 1 && ix->def->score_field.data == NULL &&
                   q->scoring != TEXT_DOCSCORE && q->scoring != TEXT_BM25STD_TANH;

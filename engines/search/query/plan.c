@@ -40,6 +40,13 @@ void plan_give_filter(struct plan *p, const struct vectors *v, struct knn_filter
     f->only = NULL;
 }
 
+uint32_t plan_filter_end(const struct plan *p, const struct vectors *v, uint32_t end)
+{
+    const struct plan_filter *left = p != NULL ? &p->left[vectors_seat(v)] : NULL;
+    bool has = left != NULL && left->graph_id == vectors_team_id(v) && left->filter.only != NULL;
+    return has && left->filter.docs < end ? left->filter.docs : end;
+}
+
 bool plan_take_filter(struct plan *p, const union store *s, struct knn_filter *out)
 {
     const struct vectors *v = s->vectors;

@@ -56,6 +56,8 @@ struct vector_query plan_knn_query(const struct plan *p, const struct index *ix,
 bool plan_repeat_knn(struct plan *p);
 /* True if there will be another round, so that this shard need not search now. */
 bool plan_waits_for_filters(struct plan *p, const struct vectors *v, const struct vector_query *q);
+/* Returns the first document number that came after the filter which this shard has left, or `end`. */
+uint32_t plan_filter_end(const struct plan *p, const struct vectors *v, uint32_t end);
 /* Both move the bitmap. Taking returns false if this shard has left none, or its index has changed since. */
 void plan_give_filter(struct plan *p, const struct vectors *v, struct knn_filter *f);
 bool plan_take_filter(struct plan *p, const union store *s, struct knn_filter *out);

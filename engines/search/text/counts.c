@@ -23,6 +23,11 @@ static void put_record(struct buf *out, const struct record *r)
     out->len += (size_t)(end - at);
 }
 
+void text__counts_put(struct buf *out, struct bytes word, uint64_t docs)
+{
+    put_record(out, &(struct record){false, word, docs});
+}
+
 /* False at the end, and where it is broken: then from->len is not 0. */
 static bool take_record(struct bytes *from, struct record *out)
 {

@@ -265,12 +265,17 @@ void text__ask(struct text *t, const struct text_term *q, struct bytes counts, s
 {
     if (!text__is_pattern(q->how)) {
         ask_words(t, q, out);
-    } else if (counts.len != 0) {
-        pick_counted(t, counts, new_slot(out));
-    } else {
-        uint8_t folded[WORD_BYTES_MAX];
-        (void)pick_pattern(t, q, fold_pattern(q, folded), NULL, new_slot(out));
+        return;
     }
+    struct picks *slot = new_slot(out);
+    if (counts.len == 0 || !text__pick_recent(t, q, counts, slot)) {
+        uint8_t folded[WORD_BYTES_MAX];
+        (void)pick_pattern(t, q, fold_pattern(q, folded), NULL, slot);
+        return;
+    }
+    bool has_recent = slot->count > 0;
+    pick_counted(t, counts, slot);
+    if (has_recent) text__picks_sort(slot);
 }
 
 bool text__ask_some(struct text *t, const struct text_term *q, struct text_steps *steps,

@@ -74,6 +74,7 @@ bool text_free_some(struct text *t)
     mem_free(MEM_ENGINE, t->open.entries, t->open.entries_cap * sizeof *t->open.entries);
     mem_free(MEM_ENGINE, t->open.places, t->open.places_cap * sizeof *t->open.places);
     mem_free(MEM_ENGINE, t->dirty, t->dirty_cap * sizeof(struct term *));
+    text__free_recent(t);
     sb_stemmer_delete(t->stemmer);
     mem_free(MEM_ENGINE, t->stem_room, WORD_BYTES_MAX);
     mem_free(MEM_ENGINE, t, sizeof *t);
@@ -290,6 +291,8 @@ void text__close(struct text *t)
         struct posting new = {.doc = o->doc, .tf = countable(e->tf), .fields = e->fields};
         if (e->first != 0) new.places = places_of(o, e, &places);
         postings_add(&e->term->in, &new, &t->bytes);
+        if (unlikely(t->recent != NULL) && e->term->live == 0 && !e->term->is_stem)
+            text__note_new_word(t->recent, term_text(e->term));
         t->terms += e->term->live++ == 0;
         t->records++;
         e->term->entry = 0;

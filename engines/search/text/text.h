@@ -103,6 +103,9 @@ struct text_scorer {
     uint64_t words; /* in them */
     double weight;  /* of this part of the query */
 };
+/* Call it before counting a term. If that is a pattern, text_part() then also finds the words that
+ * fit it and have come since. */
+void text_mark_counts(struct text *t, const struct text_term *term, struct buf *out);
 /* Documents that have text, and how many words as their fields weigh. */
 void text_totals(const struct text *t, uint64_t *docs_out, uint64_t *words_out);
 /* Free it soon: what it reads is not cleared away meanwhile. Documents may come and go between two windows. */

@@ -79,6 +79,7 @@ struct text {
     uint64_t terms, records; /* text_sizes(), without the open document */
     bool no_offsets;
     double k1, b;
+    struct recent_words *recent; /* NULL until a pattern is counted. */
 };
 
 /* ---- terms.c */
@@ -141,9 +142,19 @@ struct counts {
     uint64_t live;
     bool has, is_stem;
 };
+void text__counts_put(struct buf *out, struct bytes word, uint64_t docs);
 void text__counts_open(struct counts *c, struct bytes all, const struct text_scorer *scorer);
 /* How rare the term is, times what this part of the query weighs. Quick if terms come in their order. */
 double text__idf(struct counts *c, const struct term *term);
+
+/* ---- recent.c */
+
+void text__note_new_word(struct recent_words *r, struct bytes word);
+/* Adds the words of a pattern that came after its counts were marked. Returns false if too many
+ * have come to tell. */
+bool text__pick_recent(const struct text *t, const struct text_term *q, struct bytes counts,
+                       struct picks *out);
+void text__free_recent(struct text *t);
 
 /* ---- part.c */
 
