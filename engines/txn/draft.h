@@ -66,6 +66,9 @@ void draft_list_keys(const struct draft *d, const struct request *rq, struct byt
 
 /* True if the search reads a key that the draft has written. Only `own` is held. */
 bool draft_changes_search(const struct draft *d, struct shard *own, const struct request *rq);
+/* True if the request reads series or graphs that it does not name, and the draft has written one
+ * that could change the answer. No shard is held. */
+bool draft_is_hidden_from(const struct draft *d, const struct request *rq);
 /* Between these two calls, the search's index shows the draft's versions of its documents. All
  * shards are held. The first returns false after replying an error; the second must still follow. */
 MUST_CHECK bool draft_show_documents(struct draft *d, const struct request *rq,

@@ -42,6 +42,7 @@ struct txn_key {
     int64_t bytes;       /* counted for the copy */
     int64_t due_ms;      /* when what was read expires; -1: never */
     bool watched;        /* else it is only a queue that gets messages */
+    uint8_t type_before; /* The enum value_type that it had when first read. */
     bool was_absent, written, mounted;
     bool changed; /* by another client, since it was first read */
     bool stale;   /* likewise, since the partial copy was made */

@@ -4,6 +4,7 @@
 #include "engines/search/version.h"
 #include "engines/txn/draft_priv.h"
 #include "shard/base/glob.h"
+#include "shard/types/value.h"
 
 /* Of a transaction; then it watches the database. Every write of the shard looks at each of them. */
 #define PREDICATES_MAX 16u
@@ -230,6 +231,22 @@ bool draft_changes_search(const struct draft *d, struct shard *own, const struct
     EACH_SHARD (i, d->written)
         for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next)
             if (is_searched(k, own, rq)) return true;
+    return false;
+}
+
+bool draft_is_hidden_from(const struct draft *d, const struct request *rq)
+{
+    bool searches = rq->spec->preset == PRESET_SEARCH, lists = rq->spec->txn == IN_TXN_NAMES;
+    if (searches && !search_follows_graphs(rq)) return false;
+    enum value_type type =
+        value_type_by_name(bytes_of(searches || lists ? "graphdata" : "TSDB-TYPE"));
+    EACH_SHARD (i, d->written)
+        for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next) {
+            if (!k->written || k->key.db != rq->key.db) continue;
+            bool was = k->type_before == type;
+            bool is = k->copy != NULL ? record_type(k->copy) == type : was && k->kind != COPY_WHOLE;
+            if (lists ? was != is : was || is) return true;
+        }
     return false;
 }
 

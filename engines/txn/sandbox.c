@@ -202,6 +202,7 @@ static void watch(struct txn_key *k, const struct record *stored)
 {
     k->watched = true;
     k->was_absent = stored == NULL;
+    k->type_before = (uint8_t)(stored != NULL ? record_type(stored) : VALUE_NONE);
     if (stored == NULL) return;
     bool has_expired_fields = record_is_due(stored, k->overlay->shard->run.now_ms);
     k->due_ms = has_expired_fields ? record_expire_ms(stored) : record_due_ms(stored);

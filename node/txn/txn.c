@@ -413,13 +413,19 @@ static enum cmd_txn rule_of(const struct request *rq)
     return rule == 0 || (rule == IN_TXN_KEYS && has_refused_option(rq)) ? IN_TXN_REFUSED : rule;
 }
 
-/* Starts a search that must see the transaction's own writes. Returns false, with nothing done, if
- * the request is not one. */
+/* Starts or refuses a query that must see the transaction's own writes. Returns false, with nothing
+ * done, if the request is not one. */
 static bool searches_draft(struct transaction *t, const struct request *rq)
 {
     struct worker *w = t->worker;
-    if (rq->spec->preset != PRESET_SEARCH || !ask_is_query(rq->spec) ||
-        !draft_changes_search(&t->draft, &w->shard, rq))
+    if (!ask_is_query(rq->spec)) return false;
+    if (draft_is_hidden_from(&t->draft, rq)) {
+        dispatch__reply_error(t->conn, "ERR this command cannot see the series or graphs that this "
+                                       "transaction has written. Send it before writing them, or "
+                                       "after TXN COMMIT");
+        return true;
+    }
+    if (rq->spec->preset != PRESET_SEARCH || !draft_changes_search(&t->draft, &w->shard, rq))
         return false;
     if (proxy_searches_other_nodes(w))
         dispatch__reply_error(

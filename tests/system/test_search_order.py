@@ -208,3 +208,15 @@ def test_a_request_that_must_wait_is_not_dropped_after_an_exec_that_waited_for_i
         assert multi(c, ("FT.SEARCH", "i", "word"), ("FT.SEARCH", "i", "word"), ("FT.SEARCH", "i", "word")) == [[0]] * 3
         replies = c.pipeline([("CLIENT", "PAUSE", 200, "WRITE"), ("TXN", "BEGIN"), ("SET", "b", 1), ("TXN", "COMMIT"), ("GET", "b")])
         assert replies == [b"OK"] * 4 + [b"1"]
+
+
+def test_a_query_that_would_miss_the_writes_of_its_txn_is_refused(c):
+    series, graphs = ("TS.MRANGE", "-", "+", "FILTER", "a=b"), ("GRAPH.LIST",)
+    follows = ("FT.EXPAND", "i", "d0", "DEPTH", 1, "GRAPH", "g")
+    c.pipeline([("TS.ADD", "s", 1, 1, "LABELS", "a", "b"), ("GRAPH.QUERY", "g", "CREATE ()")])
+    for write, refused in [(("SET", "other", 1), []), (("TS.GET", "s"), []), (("TS.ADD", "s", 2, 2), [series]), (("DEL", "s"), [series]),
+                           (("TS.CREATE", "new"), [series]), (("GRAPH.QUERY", "g", "CREATE ()"), [follows]),
+                           (("GRAPH.QUERY", "h", "CREATE ()"), [graphs, follows]), (("DEL", "g"), [graphs, follows])]:
+        c.pipeline([("TXN", "BEGIN"), write])
+        assert [query for query in (series, graphs, follows) if b"cannot see" in c.call_raw(*query)] == refused, write
+        assert c.call("TXN", "COMMIT") == b"OK"
