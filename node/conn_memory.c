@@ -103,11 +103,22 @@ static bool has_just_read(const struct conn *c)
     return c->last_spec != NULL && (c->last_spec->flags & CMD_READONLY) && !(c->flags & CONN_PEER);
 }
 
+/* A client outside a workspace may never read, and is not closed for that. So its replies stop at
+ * a quarter of the budget, which leaves another quarter for cursors. */
+static bool keep_unread(struct conn *c)
+{
+    uint64_t held = (uint64_t)memory_budget.held + conn_output_bytes(c) - c->unread.held;
+    if (c->unread.tenant != 0 || held <= budget_limit(budget_use()) / 4)
+        return work_memory_keep(&c->unread, conn_output_bytes(c));
+    memory_budget.refusals++;
+    return false;
+}
+
 bool conn__look_at_memory(struct conn *c)
 {
     bool counts = c->unread.tenant != 0 || has_just_read(c);
     if (counts && conn_output_bytes(c) > c->unread.held) {
-        bool fits = work_memory_keep(&c->unread, conn_output_bytes(c));
+        bool fits = keep_unread(c);
         c->is_over_budget = !fits && c->unread.tenant != 0;
         if (!fits) return false;
     }

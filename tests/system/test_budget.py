@@ -178,3 +178,12 @@ def test_info_counts_the_clients_that_wait_with_a_timeout():
         for client in waiting:
             client.close()
         until(lambda: counts() == [0, 0])
+
+
+def test_clients_that_do_not_read_leave_room_for_cursors():
+    with start_moon(shards=1, args=["--maxmemory-work", "16mb"]) as node, node.client() as c, node.client() as lazy:
+        c.call("FT.CREATE", "i", "PREFIX", 1, "d", "SCHEMA", "n", "NUMERIC")
+        c.pipeline([("SET", "big", bytes(100_000)), *(("HSET", f"d{i}", "n", i) for i in range(10_000))])
+        lazy.send(encode(["GET", "big"]) * 600)
+        until(lambda: figures(c)["work_memory_refusals"] > 0)
+        assert c.call("FT.AGGREGATE", "i", "*", "LOAD", 1, "@n", "WITHCURSOR", "COUNT", 1)[1] != 0
