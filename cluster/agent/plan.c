@@ -190,11 +190,21 @@ bool agent_may_revive(const struct agent_group *g)
     return g->mode == TOPO_ASYNC || had_no_keys(g->primary);
 }
 
+/* True if a replica that is out of sync may still hold most of the keys, but cannot say so now. */
+static bool awaits_replica(const struct agent_group *g)
+{
+    EACH_MEMBER_OF (m, g) {
+        if (!m->gone && !m->witness && (!m->alive || m->vitals == NULL)) return true;
+    }
+    return false;
+}
+
 /* If the primary had keys, an operator gets replace-after to bring its disk back. */
 static struct agent_step revive_groups(const struct agent_view *v)
 {
     EACH_GROUP (g, v) {
         if (g->slots == 0 || !agent_may_revive(g)) continue;
+        if (!had_no_keys(g->primary) && awaits_replica(g)) continue;
         const char *reason = had_no_keys(g->primary)
                                  ? "its primary lost its disk before it had any keys"
                                  : "its primary lost its disk, with writes that no replica has";

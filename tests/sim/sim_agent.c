@@ -173,6 +173,16 @@ static void empty_a_lone_primary(void)
     start_node(h->name);
 }
 
+static void stop_replicas(const struct topo_group *g)
+{
+    for (uint32_t i = 0; i < g->members_count; i++) {
+        struct host *h = host_of(g->members[i].node);
+        if (!h->alive || h->name == host_of(g->primary)->name) continue;
+        h->alive = false;
+        h->died = w.round;
+    }
+}
+
 static void declare(void)
 {
     w.shape = (struct agent_shape){.primaries = 1 + draw(5),
@@ -188,8 +198,11 @@ static void declare(void)
 static void fault(void)
 {
     uint32_t kind = draw(24);
-    for (uint32_t i = 0; i < topology_groups(w.t); i++)
-        if (awaits_revival(topology_group_at(w.t, i))) return;
+    for (uint32_t i = 0; i < topology_groups(w.t); i++) {
+        if (!awaits_revival(topology_group_at(w.t, i))) continue;
+        if (kind < 2) stop_replicas(topology_group_at(w.t, i));
+        return;
+    }
     if (kind == 6 && topology_groups(w.t) > 0) empty_a_lone_primary();
     if (kind < 2) kill_some_node(kind == 0);
     if (kind == 2 || kind == 3) start_node(w.names++);
@@ -229,6 +242,13 @@ static void promote(const struct topo_group *g, struct topo_id to)
     apply(TOPO_PROMOTE, &entry);
 }
 
+static bool was_replaced(const struct host *h)
+{
+    for (const struct host *later = h + 1; later < w.hosts + w.hosts_count; later++)
+        if (later->name == h->name) return true;
+    return false;
+}
+
 static void take_over(const struct topo_group *g, struct topo_id to)
 {
     const struct host *lost = host_of(g->primary);
@@ -236,6 +256,12 @@ static void take_over(const struct topo_group *g, struct topo_id to)
     require(lost->vitals.keys == 0 ||
                 (g->mode == TOPO_ASYNC && w.round >= lost->died + REPLACE_AFTER_S),
             "keys are given up only in async mode, after replace-after");
+    for (uint32_t i = 0; i < g->members_count && lost->vitals.keys > 0; i++) {
+        const struct host *h = host_of(g->members[i].node);
+        require(h->alive || w.round >= h->died + REPLACE_AFTER_S ||
+                    is_leaving(g->members[i].node) || was_replaced(h),
+                "a stopped replica gets replace-after to return with its keys");
+    }
     apply(TOPO_PROMOTE, &(struct topo_promote){.group = g->id,
                                                .epoch = g->epoch,
                                                .to = {to, 1},
