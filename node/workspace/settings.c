@@ -3,9 +3,11 @@
 #include "node/config/rows.h"
 #include "node/workspace/workspace_priv.h"
 
+NAMES(pause_names, {"no", PAUSE_AFTER_NONE}, {"long", PAUSE_AFTER_LONG}, {"yes", PAUSE_AFTER_ALL});
+
 static const struct directive rows[] = {
     U32("workspace-time-share", workspace__time_share, "20", 1, 100, LIVE),
-    BOOL("workspace-protect-latency", workspace__protects_latency, "yes", LIVE),
+    ENUM("workspace-protect-latency", workspace__pauses_after, pause_names, "long", LIVE),
 };
 
 CONFIG_SUBJECT(workspaces);

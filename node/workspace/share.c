@@ -8,8 +8,10 @@
  * the workspace's next requests wait until it is paid off. The price is the higher of two: the
  * time at which the workspace's share has earned it, and the time in which the neighbours make
  * TRIPS_PER_DELAY round trips for each one that the hold has probably delayed. The second keeps
- * holds out of the neighbours' 99th percentile. Waiting connections queue on their worker. */
+ * holds out of the neighbours' 99th percentile. It would starve ordinary scripts and searches, so
+ * by default only long holds pay it. Waiting connections queue on their worker. */
 #include "node/admin/slowlog.h"
+#include "node/dispatch/ask_held.h"
 #include "node/dispatch/dispatch.h"
 #include "node/workspace/workspace_priv.h"
 #include "shard/base/limits.h"
@@ -26,6 +28,8 @@
 /* Limits the pending input of the connections that one loop iteration resumes. */
 #define ITERATION_BYTES (8u << 10)
 
+#define LONG_NS (5 * MS_NS)
+#define LONG_BYTES 1000000u
 #define TRIPS_PER_DELAY 200.0
 #define PAUSE_NS_MAX (120 * MS_NS) /* for each delayed round trip */
 /* Holds that take less than this part of the time cause no pause. FREE_BURST_NS can be saved up. */
@@ -39,7 +43,7 @@
 #define TRANSFER_PART_BYTES (1u << 20)
 
 uint32_t workspace__time_share;
-bool workspace__protects_latency;
+uint32_t workspace__pauses_after;
 
 /* The last two workspaces that sent a request, with times accurate to 10 ms. The pointers are
  * only compared. */
@@ -105,6 +109,7 @@ static void count_trip(struct workspace *ws, uint64_t now_ns)
 struct hold_time {
     uint64_t begin_ns, end_ns, cpu_ns;
     double parts; /* A waiting client is delayed at most once by each part. */
+    bool is_long;
 };
 
 /* Moves *until_ns on by cost_ns, from begin_ns at the earliest to most_ns at the latest. */
@@ -122,7 +127,7 @@ static uint64_t add_debt(_Atomic uint64_t *until_ns, uint64_t begin_ns, uint64_t
 static uint64_t pause_after(struct workspace_totals *totals, struct hold_time h)
 {
     const uint64_t burst_ns = FREE_BURST_NS * FREE_ONE_IN;
-    if (!workspace__protects_latency ||
+    if (workspace__pauses_after < (h.is_long ? PAUSE_AFTER_LONG : PAUSE_AFTER_ALL) ||
         add_debt(&totals->free_until_ns, h.end_ns, h.cpu_ns * FREE_ONE_IN,
                  h.end_ns + 2 * burst_ns) <= h.end_ns + burst_ns)
         return 0;
@@ -153,7 +158,8 @@ static void charge_transfer(struct conn *c, const struct workspace *ws, uint64_t
     if (unlikely(is_large))
         charge_hold(&c->worker->shard, ws,
                     (struct hold_time){now_ns, now_ns, bytes / TRANSFER_BYTES_PER_NS,
-                                       1 + (double)bytes / TRANSFER_PART_BYTES});
+                                       1 + (double)bytes / TRANSFER_PART_BYTES,
+                                       bytes >= LONG_BYTES});
 }
 
 static struct bytes scope_of_request(struct shard *s, const struct request *rq)
@@ -189,7 +195,9 @@ static void charge(struct shard *s, const struct request *rq, uint64_t ns)
     uint64_t cpu_ns = cpu_within(ns), now_ns = clock_mono_ns(s->reactor.clock);
     const struct workspace *ws =
         rq->access & ACCESS_SCOPED ? workspace_find(s, scope_of_request(s, rq)) : NULL;
-    if (ws != NULL) charge_hold(s, ws, (struct hold_time){now_ns - ns, now_ns, cpu_ns, 1});
+    /* A search runs in slices, unless its transaction holds the shards. */
+    bool is_long = cpu_ns >= LONG_NS && (!ask_is_query(rq->spec) || workers_are_paused());
+    if (ws != NULL) charge_hold(s, ws, (struct hold_time){now_ns - ns, now_ns, cpu_ns, 1, is_long});
 }
 
 void workspace__begin_charging(void)

@@ -45,8 +45,10 @@ struct workspace_worker {
 };
 
 /* ---- Limiting each workspace's share of a worker's time (share.c) */
-extern uint32_t workspace__time_share;   /* The workspace-time-share setting, in percent. */
-extern bool workspace__protects_latency; /* The workspace-protect-latency setting. */
+extern uint32_t workspace__time_share; /* The workspace-time-share setting, in percent. */
+/* The workspace-protect-latency setting says which holds are paid in the neighbours' round trips. */
+enum { PAUSE_AFTER_NONE, PAUSE_AFTER_LONG, PAUSE_AFTER_ALL };
+extern uint32_t workspace__pauses_after;
 void workspace__begin_charging(void);
 /* Returns false if c must wait for its turn. Its request is then parsed again later. */
 bool workspace__has_turn(struct conn *c, struct workspace *ws);

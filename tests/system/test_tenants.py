@@ -1,12 +1,13 @@
 """What one workspace does costs the others neither their keys nor their time."""
 import hashlib
 import itertools
+import time
 
 import pytest
 
 from moonlib.resp import encode
 from moonlib.server import start_moon
-from moonlib.together import until
+from moonlib.together import together, until
 from moonlib.watch import used_at_rest
 from moonlib.workspaces import MODES, Workspace, refusal
 
@@ -169,10 +170,10 @@ def test_the_series_of_a_compaction_policy_count_toward_the_key_quota():
             assert c.call("DBSIZE") == 3
 
 
-@pytest.mark.parametrize("hold", [("EVAL", "for i = 1, 2e5 do end", 0), ("GET", "big")], ids=["script", "reply"])
-def test_holds_leave_a_neighbour_many_requests_between_them(hold):
+@pytest.mark.parametrize("hold, protects", [(("EVAL", "for i = 1, 2e5 do end", 0), "yes"), (("GET", "big"), "long")], ids=["script", "reply"])
+def test_holds_leave_a_neighbour_many_requests_between_them(hold, protects):
     """With so large a share, only workspace-protect-latency can make the hog wait."""
-    with start_moon(args=["--workspace-time-share", 99]) as node, node.client() as admin:
+    with start_moon(args=["--workspace-time-share", 99, "--workspace-protect-latency", protects]) as node, node.client() as admin:
         hog, quiet = Workspace(node).client(), Workspace(node).client()
         hog.call("SET", "big", bytes(1 << 20))
 
@@ -185,3 +186,25 @@ def test_holds_leave_a_neighbour_many_requests_between_them(hold):
             assert [hog.read_raw() for _ in range(9)][-1] == b"+OK\r\n"
             return trips
         until(lambda: trips_beside_holds() > 24)
+
+
+@pytest.mark.full
+def test_short_scripts_get_their_share_beside_a_light_neighbour():
+    def seconds(*args):
+        with start_moon(shards=1, args=list(args)) as node:
+            tenant, light = Workspace(node).client(), Workspace(node).client()
+            took = []
+
+            def run_scripts():
+                begin = time.monotonic()
+                for _ in range(150):
+                    tenant.call("EVAL", "for i = 1, 2e5 do end", 0)
+                took.append(time.monotonic() - begin)
+
+            def read():
+                while not took:
+                    light.call("GET", "k")
+                    time.sleep(0.0005)
+            together(run_scripts, read)
+            return took[0]
+    assert seconds() < 3 * seconds("--workspace-protect-latency", "no")
