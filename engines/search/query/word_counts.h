@@ -1,0 +1,11 @@
+/* What match.c shares with word_counts.c. The functions that count are declared in find.h. */
+#ifndef MOON_SEARCH_QUERY_WORD_COUNTS_H
+#define MOON_SEARCH_QUERY_WORD_COUNTS_H
+
+#include "engines/search/query/find.h"
+
+/* Returns the word of a node, with the bits of its fields. An empty word means an empty value,
+ * where those are indexed. */
+struct text_term query_term_of(const struct definition *d, const struct node *n);
+
+#endif
