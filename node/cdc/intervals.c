@@ -82,6 +82,8 @@ static enum rc read_interval(struct scan *s, bool keeps, uint32_t *budget)
         enum rc rc = *budget == 0 ? RC_CLOSED : cdc_feed_next(s->feed, &changes);
         if (rc != RC_OK) return rc;
         s->has_end = intervals_tick_of(changes, &v->end, s != &base ? v->owned : NULL);
+        /* A tick that shares its transaction with changes is no position. */
+        s->is_copy |= s->has_end && cdc_change_at(changes, 0)->size != changes->len;
         if (s->has_end || changes->len == 0) continue;
         for (size_t i = 0; i < changes->len; i += cdc_change_at(changes, i)->size)
             s->is_copy |= cdc_change_at(changes, i)->scope == CHANGE_COPYING;

@@ -170,6 +170,24 @@ def test_a_copy_stays_equal_through_failovers_moves_restarts_and_a_new_group(tmp
                 assert everything([restored]) == everything(cluster.nodes)
 
 
+def test_a_promoted_replica_of_one_shard_has_the_changes_that_it_applied_together_with_a_tick():
+    with start_cluster(1, 1, shards=1, **OPTIONS) as cluster, Consumer(cluster.nodes) as consumer:
+        primary, replica = members = in_sync(groups_of(cluster)[0])
+        primary.call("CDC.SLOT", "CREATE", "copy", "0", "CLUSTER")
+        consumer.is_equal_to(cluster)
+        primary.call("CONFIG", "SET", "appendfsync", "always")  # Writes and ticks then wait for the disk, and are sent together.
+        with primary.client() as client:
+            for i in range(3000):
+                client.send(encode(["RPUSH", "list", i]))
+                time.sleep(0.0003)
+            for _ in range(3000):
+                client.read_raw()
+        in_sync(members)
+        hand_over(replica)
+        in_sync(members)
+        consumer.is_equal_to(cluster)
+
+
 def test_a_consumer_that_was_away_misses_nothing():
     with start_cluster(2, 1, shards=2, **OPTIONS) as cluster:
         groups = begin(cluster)

@@ -209,6 +209,13 @@ static bool is_for_all(const struct reader *r, const struct flow_group *g)
            ((g->shards & (g->shards - 1)) != 0 || (g->flows & (g->flows - 1)) != 0);
 }
 
+/* A record about all slots gets a batch of its own, also on a node of one shard. It may be a tick
+ * of change capture, which must lie between two transactions of the local WAL. */
+static bool goes_alone(const struct flow_group *g)
+{
+    return g->first.slot == JOURNAL_SLOT_ALL;
+}
+
 /* Prefetches the keys of a batch. They come in random order and cost two or three cache misses
  * each, which this overlaps. */
 static void prefetch(const struct shard *s, const struct flow_group *groups, uint32_t count)
@@ -305,6 +312,7 @@ static bool apply_batch(struct flow_worker *fw, uint32_t flow)
             return false;
         }
         if (is_for_all(r, &groups[count])) break;
+        if (count > 0 && (goes_alone(&groups[count]) || goes_alone(&groups[0]))) break;
         at += groups[count].bytes;
     }
     if (count == 0) {
