@@ -96,7 +96,7 @@ static void count_name(struct bypass *b, uint32_t slot, struct bytes key)
     uint64_t i = counter_of(b, slot, key);
     uint8_t *four = &b->counters[i / 4];
     uint32_t shift = (uint32_t)(i % 4 * 2);
-    *four |= (uint8_t)((*four >> shift & NAMED ? NAMED_AGAIN : NAMED) << shift);
+    *four |= (uint8_t)(((uint32_t)*four >> shift & NAMED ? NAMED_AGAIN : NAMED) << shift);
 }
 
 /* Tells whether a record about all slots is known to leave keys as they are. */
@@ -203,7 +203,7 @@ static bool is_final(const struct bypass *b, const struct journal_record *u)
     /* Later records are not in the order of slots, which the target's batches need. */
     if (shard_replay_bytes(b->replay) >= b->checkpoint_bytes) return false;
     uint64_t i = counter_of(b, u->slot, u->args[0]);
-    return !(b->counters[i / 4] >> (i % 4 * 2) & NAMED_AGAIN) &&
+    return !((uint32_t)b->counters[i / 4] >> (i % 4 * 2) & NAMED_AGAIN) &&
            !engines_keep(b->shard, u->db, u->args[0]);
 }
 
