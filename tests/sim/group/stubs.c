@@ -4,6 +4,7 @@
 #include "node/cluster/group.h"
 #include "node/cluster/handover.h"
 #include "node/config/config.h"
+#include "node/dispatch/ask.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
 #include "node/persistence/dump.h"
@@ -71,3 +72,20 @@ const struct request *block_request(const struct conn *c) { abort(); }
 void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *each, void *ctx) { abort(); }
 void multi_reset(struct conn *c) { abort(); }
 // clang-format on
+
+/* No search runs in the simulation, so none holds back a replica. */
+void ask_replay_begins(uint64_t shards)
+{
+    (void)shards;
+}
+
+void ask_replay_ends(uint64_t shards)
+{
+    (void)shards;
+}
+
+bool ask_holds_replay(bool is_urgent)
+{
+    (void)is_urgent;
+    return false;
+}
