@@ -107,9 +107,13 @@ static bool has_just_read(const struct conn *c)
  * a quarter of the budget, which leaves another quarter for cursors. */
 static bool keep_unread(struct conn *c)
 {
-    uint64_t held = (uint64_t)memory_budget.held + conn_output_bytes(c) - c->unread.held;
-    if (c->unread.tenant != 0 || held <= budget_limit(budget_use()) / 4)
+    uint64_t others = (uint64_t)memory_budget.held - c->unread.held;
+    uint64_t quarter = budget_limit(budget_use()) / 4;
+    uint64_t room = quarter > others ? quarter - others : 0;
+    if (c->unread.tenant != 0 || conn_output_bytes(c) <= room)
         return work_memory_keep(&c->unread, conn_output_bytes(c));
+    /* Replies from other shards can arrive together. They still count, as far as there is room. */
+    if (room > c->unread.held && !work_memory_keep(&c->unread, room)) return false;
     memory_budget.refusals++;
     return false;
 }
