@@ -1,9 +1,7 @@
 /* node/backup/read.c: BACKUP.READ, and this folder's worker hooks. One reader thread reads the
  * WAL files for all requests, so no shard waits for the disk. The worker then sends the reply in
  * small slices, one in each iteration of its event loop, so that other clients hardly wait. */
-#include <sys/resource.h>
-#include <sys/syscall.h>
-#include <unistd.h>
+#include <sched.h>
 
 #include "node/backup/backup.h"
 #include "node/config/config.h"
@@ -17,7 +15,7 @@
 #define SLICE_BYTES (16u << 10)
 #define SLICING_MS_MAX 1000u /* A slower client gets the rest of its reply at once. */
 #define AT_ONCE_MAX 16u      /* The maximum number of jobs per worker. */
-#define READER_TIME_SLICE_NS 20000000u
+#define POLITE_NS 10000000u  /* The reader gives way for this long in each job. */
 
 struct job {
     struct inbox_link done;
@@ -78,24 +76,21 @@ static void release_log(void)
 
 static bool may_schedule; /* It is set at startup. */
 
-/* Makes this thread give way to a shard on the same CPU, without lowering its share of a busy
- * one. A SCHED_BATCH thread preempts nobody when it wakes, and since Linux 6.12 a waking thread
- * may preempt one that has a longer time slice. Older kernels ignore the time slice. */
-static void give_way(void)
+static uint64_t polite_until_ns; /* Only the reader thread uses it. */
+
+/* A SCHED_BATCH thread preempts nobody when it wakes, and keeps its share of a busy CPU. */
+static void take_place(void)
 {
-    struct {
-        uint32_t size, policy;
-        uint64_t flags;
-        int32_t nice;
-        uint32_t priority;
-        uint64_t runtime_ns, deadline_ns, period_ns;
-    } attr = {.size = sizeof attr,
-              .policy = SCHED_BATCH,
-              .nice = getpriority(PRIO_PROCESS, 0),
-              .runtime_ns = READER_TIME_SLICE_NS};
     if (!may_schedule) return;
     cpu_unpin_thread();
-    (void)syscall(SYS_sched_setattr, 0, &attr, 0);
+    (void)sched_setscheduler(0, SCHED_BATCH, &(struct sched_param){0});
+}
+
+/* Lets a shard that has woken on this CPU run first: Linux would make it wait for the end of the
+ * reader's time slice. On a CPU that is never idle, yielding without end would stop the backup. */
+static void give_way(void)
+{
+    if (clock_mono_ns(&clock_real) < polite_until_ns) (void)sched_yield();
 }
 
 static void read_frames(struct job *j)
@@ -104,8 +99,9 @@ static void read_frames(struct job *j)
     /* This saves copies while the buffer grows. */
     if (j->range.to - j->range.from > REPLY_BYTES)
         (void)buf_room(&j->frames, REPLY_BYTES + REPLY_BYTES / 4);
-    enum rc rc =
-        journal_read_frames(j->set, w->shard.io, &j->range, j->until_us, REPLY_BYTES, &j->frames);
+    polite_until_ns = clock_mono_ns(&clock_real) + POLITE_NS;
+    enum rc rc = journal_read_frames(j->set, w->shard.io, &j->range, j->until_us, REPLY_BYTES,
+                                     give_way, &j->frames);
     if (rc == RC_NOTFOUND)
         j->error = "LOGGONE a checkpoint has removed that part of the WAL";
     else if (rc != RC_OK)
@@ -128,7 +124,7 @@ static void *reader_main(void *unused)
 {
     (void)unused;
     log_set_thread("backup");
-    give_way();
+    take_place();
     for (;;) {
         (void)pthread_mutex_lock(&reader.lock);
         while (reader.first == NULL)

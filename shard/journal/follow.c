@@ -76,6 +76,7 @@ struct log_follower {
     struct buf window;
     size_t used;
     uint64_t loaded;
+    void (*between_steps)(void); /* It may be NULL. */
 };
 
 struct log_follower *log_follower_open(struct journal_set *set, struct io *io,
@@ -90,6 +91,13 @@ struct log_follower *log_follower_open(struct journal_set *set, struct io *io,
                                .window.tag = MEM_JOURNAL,
                                .loaded = from->lsn};
     return f;
+}
+
+void log_follower_in_steps(struct log_follower *f, void (*between_steps)(void))
+{
+    f->between_steps = between_steps;
+    /* Growing the window would copy most of a frame in one step. */
+    (void)buf_room(&f->window, FRAME_BYTES_MAX + 2 * LOG_STEP_BYTES);
 }
 
 void log_follower_close(struct log_follower *f)
@@ -149,7 +157,9 @@ static enum rc load(struct log_follower *f, uint64_t until)
              in_file = f->loaded - f->file.lsn;
     size_t skip = in_file % BLOCK_LOG_BYTES;
     size_t bytes = (skip + wanted + BLOCK_LOG_BYTES - 1) / BLOCK_LOG_BYTES * BLOCK_BYTES;
-    int64_t n = journal__pread(f->io, f->fd, f->raw, bytes < READ_BYTES ? bytes : READ_BYTES,
+    size_t step = f->between_steps != NULL ? LOG_STEP_BYTES : READ_BYTES;
+    if (f->between_steps != NULL) f->between_steps();
+    int64_t n = journal__pread(f->io, f->fd, f->raw, bytes < step ? bytes : step,
                                journal_file_offset(in_file - skip));
     if (n <= (int64_t)skip) return RC_IO;
     if (f->used > 0) buf_consume(&f->window, f->used);

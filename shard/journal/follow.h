@@ -28,6 +28,9 @@ void journal_generation_from(struct journal_set *set, uint32_t number, struct lo
 struct log_follower;
 struct log_follower *log_follower_open(struct journal_set *set, struct io *io,
                                        const struct log_pos *from);
+/* Makes it read LOG_STEP_BYTES at a time, and call the function before each step. */
+#define LOG_STEP_BYTES (32u << 10)
+void log_follower_in_steps(struct log_follower *f, void (*between_steps)(void));
 /* Returns the next frame, borrowed until the next call. RC_AGAIN: the frame does not end at or
  * below `until`. RC_NOTFOUND: its file was deleted. */
 MUST_CHECK enum rc log_follower_next(struct log_follower *f, uint64_t until,

@@ -85,8 +85,18 @@ void journal_outline(struct journal_set *set, struct buf *manifest_out, struct b
     journal__manifest_free(&past);
 }
 
+static void add_in_steps(struct buf *out, struct bytes frame, void (*between_steps)(void))
+{
+    for (size_t at = 0; at < frame.len; at += LOG_STEP_BYTES) {
+        if (at > 0) between_steps();
+        size_t left = frame.len - at;
+        buf_add(out, frame.data + at, left < LOG_STEP_BYTES ? left : LOG_STEP_BYTES);
+    }
+}
+
 enum rc journal_read_frames(struct journal_set *set, struct io *io, const struct log_range *range,
-                            int64_t until_us, size_t bytes_max, struct buf *out)
+                            int64_t until_us, size_t bytes_max, void (*between_steps)(void),
+                            struct buf *out)
 {
     const struct log_pos from = {
         .generation = range->generation, .lsn = range->from, .log = range->log};
@@ -94,13 +104,14 @@ enum rc journal_read_frames(struct journal_set *set, struct io *io, const struct
     struct journal_frame_head head;
     struct bytes frame;
     enum rc rc = RC_OK;
+    log_follower_in_steps(f, between_steps);
     for (uint64_t at = range->from; at < range->to && out->len < bytes_max; at += frame.len) {
         rc = log_follower_peek(f, UINT64_MAX, &head);
         if (rc == RC_OK && head.lsn != at) rc = RC_CORRUPT;
         if (rc != RC_OK || head.hlc_us > until_us) break;
         rc = log_follower_next(f, UINT64_MAX, &frame);
         if (rc != RC_OK) break;
-        buf_add_bytes(out, frame);
+        add_in_steps(out, frame, between_steps);
     }
     log_follower_close(f);
     return rc;

@@ -26,10 +26,12 @@ MUST_CHECK bool journal_lease(struct journal_set *set, uint64_t token, uint32_t 
  * retained generations before it. */
 void journal_outline(struct journal_set *set, struct buf *manifest_out, struct buf *history_out);
 /* Appends frames of the range to `out` until it holds bytes_max or a frame is later than
- * until_us. Blocks. Returns RC_NOTFOUND if the files were deleted. */
+ * until_us. Blocks, and calls between_steps after every few microseconds of work. Returns
+ * RC_NOTFOUND if the files were deleted. */
 MUST_CHECK enum rc journal_read_frames(struct journal_set *set, struct io *io,
                                        const struct log_range *range, int64_t until_us,
-                                       size_t bytes_max, struct buf *out);
+                                       size_t bytes_max, void (*between_steps)(void),
+                                       struct buf *out);
 /* Returns the timestamp of the newest frame. Call it on the shard's thread. */
 int64_t journal_newest_us(const struct journal *j);
 
