@@ -158,9 +158,11 @@ bool intervals_hold(const struct cdc_log *log, bool *stands_out, uint64_t *lag_b
     uint32_t budget = SLICE_TRANSACTIONS;
     cdc_group_lock();
     uint64_t oldest = config.cluster_enabled ? ticker_oldest_needed() : UINT64_MAX;
+    bool knows_slots = ticker_knows_slots();
     cdc_group_unlock();
     *stands_out = false;
     *lag_bytes_out = 0;
+    if (oldest == UINT64_MAX && !knows_slots) return false;
     enum rc rc = oldest == UINT64_MAX ? RC_NOTFOUND
                  : base.feed != NULL  ? RC_OK
                                       : open_at_base(log, &base);

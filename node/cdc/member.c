@@ -135,7 +135,8 @@ static bool is_in_snapshot(const char *hidden)
 {
     cdc_group_lock();
     const struct group_slot *s = cdc_group_find(hidden + 1);
-    bool needed = hidden[1] == 0 || (s != NULL && s->snapshot_node != 0 && !s->broken);
+    bool needed =
+        hidden[1] == 0 || (s != NULL ? s->snapshot_node != 0 && !s->broken : !ticker_knows_slots());
     cdc_group_unlock();
     return needed;
 }

@@ -5,6 +5,7 @@
 
 #include "engines/engines.h"
 #include "node/cluster/cluster.h"
+#include "node/config/config.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
 #include "node/replication/group/flow.h"
@@ -46,6 +47,11 @@ static struct {
 bool ticker_leads(void)
 {
     return flow_office() != 0;
+}
+
+bool ticker_knows_slots(void)
+{
+    return !config.cluster_enabled || ticker_leads() || flow_is_following();
 }
 
 uint64_t ticker_note_change(bool urgent)

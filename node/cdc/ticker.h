@@ -17,6 +17,9 @@ bool ticker_has_news(const struct worker *w);
 /* ---- Any thread may call these under cdc_group_lock(). A ticket identifies a past or future
  * tick. */
 bool ticker_leads(void);
+/* Returns false while this node may lack some of its group's CDC slots: a full sync drops them
+ * before it brings them again. The WAL must then stay held for those that are missing. */
+bool ticker_knows_slots(void);
 /* Notes that the CDC slots have changed, and returns the ticket of the tick that will log it.
  * Unless `urgent`, that may take up to a second. */
 uint64_t ticker_note_change(bool urgent);

@@ -1,5 +1,6 @@
 """One change stream for a cluster: a consumer's copy stays equal whatever happens to the groups."""
 import collections
+import concurrent.futures
 import json
 import random
 import shutil
@@ -207,6 +208,28 @@ def test_a_consumer_that_was_away_misses_nothing():
             consumer.is_equal_to(cluster)
             serving(groups[0]).call("FLUSHALL")
             consumer.is_equal_to(cluster)
+
+
+def list_slots_until_synced(node):
+    with node.client() as client:
+        soon(lambda: client.pipeline([("CDC.SLOT", "LIST")] * 200) and info(client, "replication").get("master_link_status") == "up")
+
+
+def test_a_full_sync_keeps_the_snapshot_that_a_member_holds():
+    """A full sync drops the group's CDC slots, and brings them again after the libraries, one of which is slow to load.
+    CDC.SLOT LIST makes the member look for holds that no slot needs."""
+    with start_cluster(1, 1, shards=2, **OPTIONS) as cluster, Consumer(cluster.nodes) as consumer:
+        holder, other = begin(cluster)[0]
+        holder.call("FUNCTION", "LOAD", "#!lua name=slow\nfor i = 1, 2e6 do end redis.register_function('slow', function() end)")
+        holder.call("CDC.SLOT", "CREATE", "copy", "0", "CLUSTER")
+        fail_over([holder, other])
+        for shards in (3, 4):  # Another number of shards needs a full sync.
+            holder.stop()
+            holder.start(shards=shards)
+            with concurrent.futures.ThreadPoolExecutor() as pool:
+                list(pool.map(list_slots_until_synced, [holder] * shards))
+            in_sync([holder, other])
+        consumer.is_equal_to(cluster)
 
 
 def test_slots_of_a_cluster_are_listed_pushed_broken_and_dropped():
