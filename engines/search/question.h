@@ -55,6 +55,8 @@ struct kept_parts keep_parts(const struct bytes *parts, uint32_t count, bool cop
                              struct arena *arena);
 #define LONG_ITEMS 1024u /* hits or rows: sorting and writing more takes several slices */
 
+/* Clients look for the words of RediSearch 2, or for those of Redis 8.10 and Valkey. */
+#define ERR_NO_INDEX "Unknown index name: Index not found"
 #define ERR_LATE "Timeout limit was reached"
 
 /* A question waits until its index has read the keys that were there before it, and spends its own slices on that. */

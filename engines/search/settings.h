@@ -10,7 +10,7 @@
 struct search_settings {
     _Atomic int64_t timeout_ms; /* of queries that name none; 0: never */
     _Atomic int64_t default_dialect;
-    _Atomic int64_t max_search_results, max_aggregate_results; /* -1: FIND_RESULTS_MAX */
+    _Atomic int64_t max_search_results, max_aggregate_results; /* -1: no limit */
     _Atomic int64_t min_prefix;
     _Atomic int64_t max_expansions; /* kept for clients that raise it; patterns have no limit */
     bool flush_drops;               /* fixed at the start, so that all shards decide alike */

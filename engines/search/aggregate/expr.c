@@ -130,7 +130,7 @@ static struct expr *read_level(struct parser *p, uint32_t level);
 
 static struct expr *read_call(struct parser *p, struct bytes name)
 {
-    struct expr *kids[16];
+    struct expr *kids[16] = {0};
     uint32_t count = 0;
     const struct function *f = function_find(name);
     if (f == NULL) {
@@ -145,8 +145,19 @@ static struct expr *read_call(struct parser *p, struct bytes name)
         if (kids[count++] == NULL) return NULL;
     }
     if (count < f->min || count > f->max) {
-        buf_addf(p->why, "Invalid arguments for function '%s'", f->name);
+        buf_addf(p->why,
+                 "Invalid arguments for function '%s': Invalid number of arguments for %s, which "
+                 "takes %u",
+                 f->name, f->name, f->min);
+        if (f->max > f->min) buf_addf(p->why, " to %u", f->max);
         return NULL;
+    }
+    if (bytes_is(name,
+                 "matched_terms")) { /* Its first argument is a column that the shards fill. */
+        kids[count++] = kids[0];
+        kids[0] = make(p, EXPR_NAME, 0);
+        kids[0]->name = p->name(p->ctx, BYTES_LIT(MATCHED_TERMS), p->why);
+        if (kids[0]->name == UINT32_MAX) return NULL;
     }
     struct expr *e = make(p, EXPR_CALL, count);
     e->function = f;
@@ -167,6 +178,7 @@ static struct expr *read_word(struct parser *p)
     }
     if (p->why->len == 0)
         buf_addf(p->why, "Unknown symbol '%.*s'", (int)name.len, (const char *)name.data);
+    if (is_name(peek(p))) buf_addf(p->why, ": Syntax error at offset %zu", p->at);
     return NULL;
 }
 

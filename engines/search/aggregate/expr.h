@@ -7,6 +7,8 @@
 #define EXPR_DEPTH_MAX 128u
 #define EXPR_PARTS_MAX 1024u /* a long sum is as deep as it is long when it is evaluated */
 
+#define MATCHED_TERMS "__matched_terms" /* The name by which matched_terms() asks for them. */
+
 struct expr;
 /* The number that the reader gives to a name; UINT32_MAX: it is unknown, and `why` said so. */
 typedef uint32_t expr_name(void *ctx, struct bytes name, struct buf *why);

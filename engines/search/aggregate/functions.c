@@ -215,6 +215,17 @@ static bool run_case(const struct call_args *a, struct value *out)
     return true;
 }
 
+/* expr.c puts the list of terms before the optional limit. */
+static bool run_matched_terms(const struct call_args *a, struct value *out)
+{
+    double most;
+    if (a->v[0].kind != VALUE_ITEMS || a->v[0].count == 0) return true;
+    *out = a->v[0];
+    if (a->count > 1 && value_as_number(&a->v[1], &most) && most >= 1 && most < out->count)
+        out->count = (uint32_t)most;
+    return true;
+}
+
 /* Two places, each "longitude,latitude" or two numbers. */
 static bool run_geodistance(const struct call_args *a, struct value *out)
 {
@@ -239,21 +250,20 @@ static bool run_geodistance(const struct call_args *a, struct value *out)
 
 /* ---- times: seconds since 1970, UTC */
 
+/* False if the first argument is no time. The result of the function is null then. */
 static bool time_of(const struct call_args *a, struct tm *out)
 {
     double x;
-    if (!number_of(a, 0, &x)) return false;
-    time_t t = fabs(x) < 1e15 ? (time_t)x : 0;
-    if (gmtime_r(&t, out) != NULL) return true;
-    buf_addf(a->why, "Time out of range");
-    return false;
+    if (!value_as_number(&a->v[0], &x) || !(fabs(x) < 1e15)) return false;
+    time_t t = (time_t)floor(x);
+    return gmtime_r(&t, out) != NULL;
 }
 
 #define OF_TIME(name, expression)                                                                  \
     static bool name(const struct call_args *a, struct value *out)                                 \
     {                                                                                              \
         struct tm t;                                                                               \
-        if (!time_of(a, &t)) return false;                                                         \
+        if (!time_of(a, &t)) return true;                                                          \
         *out = value_number(expression);                                                           \
         return true;                                                                               \
     }
@@ -262,14 +272,14 @@ OF_TIME(run_day_of_month, t.tm_mday)
 OF_TIME(run_day_of_year, t.tm_yday)
 OF_TIME(run_month_of_year, t.tm_mon)
 OF_TIME(run_year, t.tm_year + 1900)
-OF_NUMBER(run_minute, floor(x / 60) * 60)
-OF_NUMBER(run_hour, floor(x / 3600) * 3600)
-OF_NUMBER(run_day, floor(x / 86400) * 86400)
+OF_TIME(run_minute, (double)(timegm(&t) - t.tm_sec))
+OF_TIME(run_hour, (double)(timegm(&t) - t.tm_sec - 60 * t.tm_min))
+OF_TIME(run_day, (double)(timegm(&t) - t.tm_sec - 60 * t.tm_min - 3600 * t.tm_hour))
 
 static bool run_month(const struct call_args *a, struct value *out)
 {
     struct tm t;
-    if (!time_of(a, &t)) return false;
+    if (!time_of(a, &t)) return true;
     t = (struct tm){.tm_year = t.tm_year, .tm_mon = t.tm_mon, .tm_mday = 1};
     *out = value_number((double)timegm(&t));
     return true;
@@ -284,11 +294,20 @@ static bool c_text(const struct call_args *a, uint32_t i, char out[128])
     return true;
 }
 
+static bool has_format(const struct call_args *a, const char *function)
+{
+    if (a->count < 2 || a->v[1].kind == VALUE_TEXT) return true;
+    buf_addf(a->why, "Invalid type for argument 1 in function '%s': the format is a text",
+             function);
+    return false;
+}
+
 static bool run_timefmt(const struct call_args *a, struct value *out)
 {
     char form[128] = "%FT%TZ", text[512];
     struct tm t;
-    if (!time_of(a, &t)) return false;
+    if (!has_format(a, "timefmt")) return false;
+    if (!time_of(a, &t)) return true;
     if (a->count > 1 && !c_text(a, 1, form)) return true;
 #pragma GCC diagnostic push
 #pragma GCC diagnostic ignored "-Wformat-nonliteral"
@@ -301,6 +320,7 @@ static bool run_parsetime(const struct call_args *a, struct value *out)
 {
     char form[128], text[128];
     struct tm t = {.tm_mday = 1};
+    if (!has_format(a, "parsetime")) return false;
     if (!c_text(a, 0, text) || !c_text(a, 1, form)) return true;
     if (strptime(text, form, &t) != NULL) *out = value_number((double)timegm(&t));
     return true;
@@ -324,6 +344,7 @@ static const struct function functions[] = {
     {"log", run_log, 1, 1, false},
     {"log2", run_log2, 1, 1, false},
     {"lower", run_lower, 1, 1, false},
+    {"matched_terms", run_matched_terms, 0, 1, true},
     {"minute", run_minute, 1, 1, false},
     {"month", run_month, 1, 1, false},
     {"monthofyear", run_month_of_year, 1, 1, false},

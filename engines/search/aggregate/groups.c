@@ -69,9 +69,10 @@ static struct group *find(struct groups *g, struct bytes key)
 
 /* ---- rows into groups */
 
+static const struct value none;
+
 static void add_to(struct groups *g, struct group *one, const struct value *v)
 {
-    static const struct value none;
     for (uint32_t i = 0; i < g->step->reducers_count; i++) {
         const struct reducer *r = &g->step->reducers[i];
         const struct value *value = r->column == UINT32_MAX ? &none : &v[r->column];
@@ -80,7 +81,7 @@ static void add_to(struct groups *g, struct group *one, const struct value *v)
     }
 }
 
-/* A list stands for each of its items. */
+/* A list stands for each of its items, and an empty one for null. */
 static void add_by(struct groups *g, const struct value *v, uint32_t key)
 {
     if (key == g->step->keys_count) {
@@ -88,6 +89,7 @@ static void add_by(struct groups *g, const struct value *v, uint32_t key)
         return;
     }
     const struct value *by = &v[g->step->keys[key].column];
+    if (by->kind == VALUE_ITEMS && by->count == 0) by = &none;
     uint32_t items = by->kind == VALUE_ITEMS ? by->count : 1;
     size_t len = g->key->len;
     for (uint32_t i = 0; i < items; i++, guard_step(g->arena)) {

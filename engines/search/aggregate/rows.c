@@ -108,27 +108,17 @@ static void group(struct rows *rows, const struct step *s, struct arena *arena)
     groups_finish(g, rows);
 }
 
-bool steps_run(const struct step *from, struct rows *rows, uint64_t *total, struct arena *arena,
-               struct buf *why)
+bool step_run(const struct step *s, struct rows *rows, uint64_t *total, struct arena *arena,
+              struct buf *why)
 {
-    for (const struct step *s = from; s != NULL; s = s->next) {
-        switch (s->kind) {
-        case STEP_APPLY:
-        case STEP_FILTER:
-            if (!take_all(s, rows, arena, why)) return false;
-            if (s->kind == STEP_FILTER) *total = rows->count;
-            break;
-        case STEP_SORT:
-            rows_sort(rows, s);
-            break;
-        case STEP_LIMIT:
-            limit(rows, s);
-            break;
-        case STEP_GROUP:
-            group(rows, s, arena);
-            *total = rows->count;
-            break;
-        }
-    }
+    if (s->kind == STEP_SORT)
+        rows_sort(rows, s);
+    else if (s->kind == STEP_LIMIT)
+        limit(rows, s);
+    else if (s->kind == STEP_GROUP)
+        group(rows, s, arena);
+    else if (!take_all(s, rows, arena, why))
+        return false;
+    if (s->kind == STEP_FILTER || s->kind == STEP_GROUP) *total = rows->count;
     return true;
 }

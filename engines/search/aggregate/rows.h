@@ -18,7 +18,8 @@ struct column {
     bool lowers;               /* as the index has texts that can be sorted by */
     uint32_t yield;            /* a distance, from 1 on */
     bool is_score, is_key;
-    bool is_used; /* by a step; else it is only shown */
+    bool is_terms; /* It holds the words for matched_terms(), and is not shown. */
+    bool is_used;  /* by a step; else it is only shown */
 };
 struct columns {
     struct column *v;
@@ -66,6 +67,7 @@ struct aggregate {
     uint32_t yields_count;
     struct columns *first, *last;
     struct step *steps, *shared; /* shared: the first that is not of one row alone; NULL: none */
+    const struct step *sorted;   /* The SORTBY that gives the last rows their order, or NULL. */
     bool with_cursor, add_scores;
     bool
         is_raw; /* the shards run no step: which rows there are is known only where all come together */
@@ -88,7 +90,7 @@ MUST_CHECK bool aggregate_read(struct aggregate *a, const struct bytes *argv, ui
 
 static inline bool column_is_of_hash(const struct column *c)
 {
-    return c->loaded && c->yield == 0 && !c->is_score && !c->is_key;
+    return c->loaded && c->yield == 0 && !c->is_score && !c->is_key && !c->is_terms;
 }
 /* With LOAD *, column 0 alone. */
 static inline bool column_may_be_late(const struct columns *all, uint32_t i)
@@ -115,9 +117,9 @@ void search__aggregate_fused(struct call *c, const struct bytes *argv, uint32_t 
 /* A row through steps of one row each; false with nothing in `why`: it is filtered out. */
 bool steps_take(const struct step *from, const struct step *to, struct value *one,
                 struct arena *arena, struct buf *why);
-/* All rows through all steps from `from` on. */
-MUST_CHECK bool steps_run(const struct step *from, struct rows *rows, uint64_t *total,
-                          struct arena *arena, struct buf *why);
+/* Takes all rows through one step. */
+MUST_CHECK bool step_run(const struct step *s, struct rows *rows, uint64_t *total,
+                         struct arena *arena, struct buf *why);
 void rows_sort(struct rows *rows, const struct step *s);
 int rows_compare(const struct value *a, const struct value *b, const struct step *s);
 

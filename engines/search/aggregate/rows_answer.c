@@ -7,6 +7,8 @@
 #include "engines/search/query/plan.h"
 #include "engines/search/text/words.h"
 
+#define MATCHED_TERMS_MAX 100u /* as in RediSearch */
+
 struct making {
     struct engine_state *e;
     struct index *ix;
@@ -24,11 +26,12 @@ struct making {
     struct build_wait wait;
     enum rows_mode mode;
     bool tells_stamps;
-    bool needs_hash;
-    bool loads_late;         /* some column; only if the asker can */
-    const struct step *sort; /* the shared step, if it is one */
-    const struct value *bar; /* the last row that the sort has kept so far */
-    bool matched;            /* all of them */
+    bool needs_hash, needs_terms;
+    struct highlighter *words; /* For matched_terms(). It is valid for one slice. */
+    bool loads_late;           /* some column; only if the asker can */
+    const struct step *sort;   /* the shared step, if it is one */
+    const struct value *bar;   /* the last row that the sort has kept so far */
+    bool matched;              /* all of them */
     struct paced paced;
     bool is_borrowed; /* As in engine_answer. */
     struct buf *out, folded;
@@ -101,6 +104,7 @@ static void plan_loads(struct making *m, bool may_be_late)
     for (uint32_t i = 1; i < c->count; i++)
         may_be_late &= !is_in_hash(m, i) || c->v[i].field != NULL || !c->v[i].is_used;
     for (uint32_t i = c->count; i-- > 0;) {
+        if (c->v[i].is_terms) m->needs_hash = m->needs_terms = true;
         if (!is_in_hash(m, i)) continue;
         bool is_late = may_be_late && column_may_be_late(c, i);
         m->loads_late |= is_late;
@@ -116,6 +120,34 @@ static struct value number_of(const struct index *ix, const struct column *c, co
     return isnan(v) ? (struct value){0} : value_number(v);
 }
 
+static void take_term(void *taking, struct bytes word)
+{
+    struct taking *t = taking;
+    for (uint32_t i = 0; i < t->all.count; i++)
+        if (bytes_equal(t->all.items[i].text, word)) return;
+    if (t->all.count < MATCHED_TERMS_MAX)
+        t->all.items[t->all.count++] = value_text(copy_bytes(word, t->arena));
+}
+
+/* Lists the words of the document that the query means, each once. */
+static struct value matched_terms(struct making *m, const struct record *r)
+{
+    const struct definition *d = m->ix->def;
+    struct value items[MATCHED_TERMS_MAX];
+    struct taking t = {{.kind = VALUE_ITEMS, .items = items}, &m->row_arena};
+    jmp_buf *exit = guard_suspend(&m->guard);
+    for (const struct field *f = d->fields; m->words != NULL && f < d->fields + d->fields_count;
+         f++) {
+        if (f->kind != FIELD_TEXT || f->unindexed) continue;
+        for (struct bytes all = document_field(f, r, t.arena), one; document_next(f, &all, &one);)
+            highlighter_each(m->words, one, take_term, &t);
+    }
+    guard_resume(&m->guard, exit);
+    t.all.items = memcpy(arena_alloc(t.arena, t.all.count * sizeof *items + 1), items,
+                         t.all.count * sizeof *items);
+    return t.all;
+}
+
 static void fill_row(struct making *m, struct value *one, const struct record *r,
                      const struct doc *doc, double score, const double *yields)
 {
@@ -126,6 +158,8 @@ static void fill_row(struct making *m, struct value *one, const struct record *r
             one[i] = value_number(yields[c->v[i].yield - 1]);
         else if (c->v[i].is_score)
             one[i] = value_number(score);
+        else if (c->v[i].is_terms)
+            one[i] = matched_terms(m, r);
         else if (c->v[i].is_key)
             one[i] = value_text(
                 copy_bytes(scope_remove(m->ix->def->scope, doc_key(doc)), &m->row_arena));
@@ -352,7 +386,11 @@ static bool make_some(struct making *m, uint64_t until)
     bool prunes = !m->matched && m->sort != NULL &&
                   (paced_is_running(&m->paced) || m->rows.count / 2 > m->sort->count);
     if (prunes && run(m, prune, m->rows.count, until)) return true;
+    if (m->needs_terms)
+        m->words = show_open(&(struct show){.highlights = true}, m->ix, &m->a.query);
     m->matched = m->matched || !awaited_step(&m->awaited, m->match, until);
+    if (m->words != NULL) highlighter_free(m->words);
+    m->words = NULL;
     if (m->why.len > 0 || !m->matched) return m->why.len == 0;
     uint64_t items = m->wide.count > 0   ? UINT64_MAX
                      : m->groups != NULL ? m->total + m->guard.steps

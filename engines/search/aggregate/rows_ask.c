@@ -30,6 +30,8 @@ struct result {
     struct buf why;
     struct fused *fused; /* NULL: it is FT.AGGREGATE */
     uint32_t page;       /* rows of the reply that is being made */
+    bool
+        goes_on; /* That reply has a cursor: rows are left, or the page is full, as in RediSearch. */
     struct bytes counts; /* of the query's words */
     bool reads_at_match; /* The shards make whole rows. */
     bool is_outdated;    /* A document that the hybrid query found has changed since. */
@@ -162,39 +164,63 @@ static void reply_row(struct reply *r, const struct columns *c, const struct val
         bool is_among_all =
             c->takes_all && column_is_of_hash(&c->v[i]) && bytes_equal(c->v[i].name, c->v[i].path);
         bool is_nan = c->v[i].yield > 0 && one[i].kind == VALUE_NUMBER && isnan(one[i].number);
-        bool absent = c->v[i].loaded && (value_is_null(&one[i]) || is_among_all || is_nan);
+        bool absent = c->v[i].loaded &&
+                      (value_is_null(&one[i]) || is_among_all || is_nan || c->v[i].is_terms);
         if (!absent) reply_field(r, c->v[i].name, &one[i], &pairs);
     }
     reply_later_done(r, later, pairs);
 }
 
+static void reply_sort_key(struct reply *r, const struct aggregate *a, const struct value *row)
+{
+    char number[VALUE_TEXT_MAX];
+    const struct value *v = a->sorted != NULL ? &row[a->sorted->keys[0].column] : NULL;
+    if (v == NULL || value_is_null(v)) {
+        reply_null(r);
+        return;
+    }
+    struct buf text = {.tag = MEM_EXEC};
+    buf_add_byte(&text, v->kind == VALUE_NUMBER ? '#' : '$');
+    buf_add_bytes(&text, value_as_text(v, number));
+    reply_bulk(r, buf_bytes(&text));
+    buf_free(&text);
+}
+
+static void reply_whole_row(struct reply *r, const struct aggregate *a, const struct value *row)
+{
+    const struct find *f = &a->find;
+    bool is_map = r->proto == 3;
+    if (is_map) reply_map(r, 1 + f->with_sort_keys + !f->no_content);
+    if (is_map && f->with_sort_keys) reply_status(r, "sortkey");
+    if (f->with_sort_keys) reply_sort_key(r, a, row);
+    if (is_map && !f->no_content) reply_status(r, "extra_attributes");
+    if (!f->no_content) reply_row(r, a->last, row);
+    if (!is_map) return;
+    reply_status(r, "values");
+    reply_array(r, 0);
+}
+
 static void reply_rows(struct reply *r, const struct result *s, struct value *const *rows,
                        uint32_t count)
 {
+    /* The empty page that ends a cursor counts nothing. */
+    int64_t total = s->id != 0 && s->at == s->rows.count ? 0 : (int64_t)s->total;
     if (r->proto == 3) {
         reply_map(r, 5);
         reply_status(r, "attributes");
         reply_array(r, 0);
         reply_status(r, "total_results");
-        reply_i64(r, (int64_t)s->total);
+        reply_i64(r, total);
         reply_status(r, "format");
         reply_status(r, "STRING");
         reply_status(r, "results");
         reply_array(r, count);
     } else {
-        reply_array(r, 1 + (int64_t)count);
-        reply_i64(r, (int64_t)s->total);
+        reply_array(r, 1 + (int64_t)count * (s->a.find.with_sort_keys + !s->a.find.no_content));
+        reply_i64(r, total);
     }
-    for (uint32_t i = 0; i < count; i++, pace()) {
-        if (r->proto == 3) {
-            reply_map(r, 2);
-            reply_status(r, "extra_attributes");
-        }
-        reply_row(r, s->a.last, rows[i]);
-        if (r->proto != 3) continue;
-        reply_status(r, "values");
-        reply_array(r, 0);
-    }
+    for (uint32_t i = 0; i < count; i++, pace())
+        reply_whole_row(r, &s->a, rows[i]);
     if (r->proto != 3) return;
     reply_status(r, "warning");
     reply_array(r, 0);
@@ -260,7 +286,7 @@ static void end_page(struct call *c, struct page *p)
     bool too_large = c->reply->too_large;
     struct result *s = p->result;
     s->at += s->page;
-    bool stays = s->a.with_cursor && s->at < s->rows.count && !too_large;
+    bool stays = s->goes_on && !too_large;
     if (too_large)
         reply_refuse_large(c->reply);
     else if (s->a.with_cursor)
@@ -528,7 +554,8 @@ static void reply_some(struct call *c, struct result *s, uint32_t count)
 {
     uint32_t left = s->rows.count - s->at, keys = 0, all;
     s->page = s->a.with_cursor && count < left ? count : left;
-    if (s->id == 0 && s->page < left && count_cursors(s->db, s->argv[1], &all) >= CURSORS_MAX) {
+    s->goes_on = s->a.with_cursor && (s->page < left || (s->page == count && count > 0));
+    if (s->id == 0 && s->goes_on && count_cursors(s->db, s->argv[1], &all) >= CURSORS_MAX) {
         reply_errorf(c->reply,
                      "Too many cursors allocated for index: %u are open; read them to their end or "
                      "use FT.CURSOR DEL",
@@ -536,7 +563,7 @@ static void reply_some(struct call *c, struct result *s, uint32_t count)
         result_free(s);
         return;
     }
-    if (s->id == 0 && s->page < left && !work_memory_keep(&s->guard.memory, s->guard.meter.bytes)) {
+    if (s->id == 0 && s->goes_on && !work_memory_keep(&s->guard.memory, s->guard.meter.bytes)) {
         reply_error(c->reply, ERR_BUDGET);
         result_free(s);
         return;
@@ -619,7 +646,11 @@ static void join_and_run(void *result)
     }
     if (s->fused != NULL) add_fused(s);
     if (s->a.is_raw) keep_nearest(s, s->a.query.knn.k > 0 ? s->a.query.knn.k : s->rows.count);
-    if (!steps_run(from, &s->rows, &s->total, &s->arena, &s->why)) assert(s->why.len > 0);
+    for (; from != NULL; from = from->next)
+        if (!step_run(from, &s->rows, &s->total, &s->arena, &s->why)) return;
+    int64_t most = search_settings.max_aggregate_results;
+    if (!s->a.with_cursor && s->fused == NULL && most >= 0 && s->rows.count > most)
+        s->rows.count = (uint32_t)most;
 }
 
 static void run(void *result)
@@ -832,7 +863,10 @@ static void join_cursor(struct call *c, void *arg, const struct bytes *parts, ui
 {
     struct reading_on *r = arg;
     struct bytes part[ANSWER_PARTS_MAX];
-    if (c->conn == NULL || answers_failed(c, part, parts, count))
+    bool is_dropped = count > 0 && bytes_equal(parts[0], BYTES_LIT("-" ERR_NO_INDEX));
+    if (is_dropped)
+        reply_error(c->reply, ERR_NO_INDEX ". The index was dropped while the cursor was idle");
+    if (is_dropped || c->conn == NULL || answers_failed(c, part, parts, count))
         result_free(r->result);
     else
         reply_some(c, r->result, r->count);

@@ -11,6 +11,8 @@ struct parser {
     struct columns *columns; /* as they are at the step that is read */
     struct step **last;
     struct step *sort; /* the last one, if no LIMIT and no GROUPBY has followed */
+    struct step **
+        limit; /* The link to a LIMIT that no SORTBY or GROUPBY stands behind, nor a SORTBY before. */
 };
 
 static bool refuse(struct parser *p, const char *text)
@@ -68,6 +70,7 @@ static uint32_t load(struct parser *p, struct bytes path, struct bytes name, boo
         if (bytes_equal(p->a->yields[i], path)) c->yield = i + 1;
     c->is_score = bytes_is(path, "__score");
     c->is_key = bytes_is(path, "__key");
+    c->is_terms = bytes_is(path, MATCHED_TERMS);
     return at;
 }
 
@@ -76,7 +79,8 @@ static uint32_t find_or_load(struct parser *p, struct bytes name, struct buf *wh
 {
     uint32_t at = find_column(p->columns, name);
     if (at != UINT32_MAX) return at;
-    bool known = p->columns->first && (p->def == NULL || p->columns->takes_all);
+    bool known = p->columns->first &&
+                 (p->def == NULL || p->columns->takes_all || bytes_is(name, MATCHED_TERMS));
     for (uint32_t i = 0; i < p->a->yields_count && p->columns->first; i++)
         known |= bytes_equal(p->a->yields[i], name);
     known |= p->columns->first && p->def != NULL && definition_field(p->def, name) != NULL;
@@ -99,14 +103,14 @@ static uint32_t name_of_expr(void *ctx, struct bytes name, struct buf *why)
     return resolve(ctx, name, why);
 }
 
-static bool read_column(struct parser *p, struct args *a, uint32_t *out)
+static bool read_column(struct parser *p, struct args *a, const char *step, uint32_t *out)
 {
     struct bytes name;
     if (!args_take(a, &name)) return refuse(p, "Expected a property");
     if (name.len < 2 || name.data[0] != '@') {
         if (p->why->len == 0)
-            buf_addf(p->why, "Bad arguments: Unknown property `%.*s`. Did you mean `@%.*s`?",
-                     (int)name.len, (const char *)name.data, (int)name.len,
+            buf_addf(p->why, "Bad arguments for %s: Unknown property `%.*s`. Did you mean `@%.*s`?",
+                     step, (int)name.len, (const char *)name.data, (int)name.len,
                      (const char *)name.data);
         return false;
     }
@@ -174,25 +178,43 @@ static bool read_filter(struct parser *p, struct args *a)
     return e != NULL;
 }
 
+/* A LIMIT before SORTBY cuts the sorted rows, as in RediSearch, whose clients write the two in any order. */
+static void move_limit_behind(struct parser *p, struct step *sort)
+{
+    struct step *limit = *p->limit;
+    if (sort->has_max && limit->count > 0) limit->count = sort->count;
+    sort->count = limit->offset + limit->count;
+    *p->limit = limit->next;
+    sort->next = limit;
+    limit->next = NULL;
+    p->last = &limit->next;
+    p->sort = NULL;
+    p->limit = NULL;
+}
+
 static bool read_sort(struct parser *p, struct args *a)
 {
     struct args keys;
+    if (p->sort != NULL && !p->sort->has_max)
+        return refuse(
+            p, "Multiple SORTBY steps are not allowed. Sort multiple fields in a single step");
     if (!args_list(a, &keys) || keys.count == 0)
         return refuse(p, "Bad arguments for SORTBY: Expected an argument");
     struct step *s = add_step(p, STEP_SORT);
     s->keys = arena_alloc(p->arena, keys.count * sizeof *s->keys);
     while (args_left(&keys)) {
         struct sort_key *k = &s->keys[s->keys_count++];
-        if (!read_column(p, &keys, &k->column)) return false;
+        if (!read_column(p, &keys, "SORTBY", &k->column)) return false;
         k->descending = args_word(&keys, "DESC");
         if (!k->descending) (void)args_word(&keys, "ASC");
     }
     s->count = 10;
     s->has_max = args_word(a, "MAX");
-    p->sort = s;
+    p->a->sorted = p->sort = s;
     if (s->has_max && !args_u32(a, FIND_RESULTS_MAX, &s->count))
         return refuse(p, "Bad arguments for MAX: Could not convert argument to expected type");
     if (s->count == 0) s->count = FIND_RESULTS_MAX;
+    if (p->limit != NULL) move_limit_behind(p, s);
     return true;
 }
 
@@ -200,10 +222,8 @@ static bool read_sort(struct parser *p, struct args *a)
 static bool read_limit(struct parser *p, struct args *a)
 {
     uint32_t offset, count;
-    if (!args_u32(a, UINT32_MAX, &offset) || !args_u32(a, UINT32_MAX, &count))
-        return refuse(p, "LIMIT needs two numeric arguments");
-    if (!find_check_limit(offset, 0, FIND_RESULTS_MAX, p->why) ||
-        !find_check_limit(0, count, FIND_RESULTS_MAX, p->why) ||
+    if (!find_read_limit(a, &offset, &count, p->why) ||
+        !find_check_limit(offset, 0, FIND_RESULTS_MAX, p->why) ||
         (p->def == NULL &&
          !find_check_limit(offset, count, search_settings.max_aggregate_results, p->why)))
         return false;
@@ -213,6 +233,7 @@ static bool read_limit(struct parser *p, struct args *a)
             if (s->kind == STEP_FILTER) p->sort->count = UINT32_MAX;
     }
     p->sort = NULL;
+    p->limit = p->a->sorted == NULL ? p->last : NULL;
     struct step *s = add_step(p, STEP_LIMIT);
     s->offset = offset;
     s->count = count;
@@ -243,8 +264,13 @@ static bool read_reducer(struct parser *p, struct args *a, struct reducer *r, st
 {
     struct bytes function;
     struct args v;
-    if (!args_take(a, &function) || !args_list(a, &v))
+    if (!args_take(a, &function))
         return refuse(p, "Bad arguments for REDUCE: Expected an argument");
+    if (!args_list(a, &v)) {
+        buf_addf(p->why, "Bad arguments for %.*s: Expected an argument, but none provided",
+                 (int)function.len, (const char *)function.data);
+        return false;
+    }
     *r = (struct reducer){
         .how = reduce_find(function), .column = UINT32_MAX, .by = UINT32_MAX, .number = 0};
     if (r->how == NULL) {
@@ -252,7 +278,8 @@ static bool read_reducer(struct parser *p, struct args *a, struct reducer *r, st
         return false;
     }
     if (v.count < r->how->min || v.count > r->how->max) {
-        buf_addf(p->why, "Bad arguments for %s: wrong number of them", r->how->name);
+        buf_addf(p->why, "Bad arguments for %s: %s", r->how->name,
+                 r->how->max == 0 ? "Count accepts 0 values only" : "wrong number of them");
         return false;
     }
     *name = name_reducer(p, r->how, &v);
@@ -267,6 +294,17 @@ static bool read_reducer(struct parser *p, struct args *a, struct reducer *r, st
     return !args_word(a, "AS") || args_take(a, name) || refuse(p, "AS needs argument");
 }
 
+static bool add_new_column(struct parser *p, struct bytes name)
+{
+    bool is_new = find_column(p->columns, name) == UINT32_MAX;
+    if (is_new)
+        (void)add_column(p, name);
+    else
+        buf_addf(p->why, "Property `%.*s` specified more than once", (int)name.len,
+                 (const char *)name.data);
+    return is_new;
+}
+
 static bool read_group(struct parser *p, struct args *a)
 {
     struct args by;
@@ -275,10 +313,11 @@ static bool read_group(struct parser *p, struct args *a)
     uint32_t count = 0;
     if (!args_list(a, &by)) return refuse(p, "Bad arguments for GROUPBY: Expected an argument");
     struct step *s = add_step(p, STEP_GROUP);
-    p->sort = NULL;
+    p->a->sorted = p->sort = NULL;
+    p->limit = NULL;
     s->keys = arena_alloc(p->arena, by.count * sizeof *s->keys + 1);
     while (args_left(&by))
-        if (!read_column(p, &by, &s->keys[s->keys_count++].column)) return false;
+        if (!read_column(p, &by, "GROUPBY", &s->keys[s->keys_count++].column)) return false;
     for (; args_word(a, "REDUCE"); count++) {
         if (count == COUNT_OF(reducers)) return refuse(p, "Too many reducers");
         if (!read_reducer(p, a, &reducers[count], &names[count])) return false;
@@ -288,10 +327,10 @@ static bool read_group(struct parser *p, struct args *a)
     s->reducers_count = count;
     const struct columns *from = p->columns;
     p->columns = s->columns = new_columns(p->arena);
-    for (uint32_t i = 0; i < s->keys_count; i++)
-        (void)add_column(p, from->v[s->keys[i].column].name);
-    for (uint32_t i = 0; i < count; i++)
-        (void)add_column(p, names[i]);
+    for (uint32_t i = 0; i < s->keys_count + count; i++)
+        if (!add_new_column(p, i < s->keys_count ? from->v[s->keys[i].column].name
+                                                 : names[i - s->keys_count]))
+            return false;
     return true;
 }
 
@@ -340,6 +379,8 @@ static bool read_step(struct parser *p, struct args *v)
         (void)load(p, BYTES_LIT("__score"), BYTES_LIT("__score"), true);
         return true;
     }
+    if (args_word(v, "WITHSORTKEYS")) return a->find.with_sort_keys = true;
+    if (args_word(v, "NOCONTENT")) return a->find.no_content = true;
     if (args_word(v, FUSED_KEYS)) return read_fused_keys(p, v);
     if (args_next_is(v, "RETURN") || args_next_is(v, "HIGHLIGHT") || args_next_is(v, "SUMMARIZE")) {
         buf_addf(p->why, "%.*s is not supported on FT.AGGREGATE", (int)v->v[v->at].len,

@@ -58,10 +58,24 @@ struct vector_seen {
     bool type, dim, metric, bits;
 };
 
+/* The error has RediSearch's name for the option, and then the one that was given. */
 static bool wrong_value(struct buf *why, bool flat, struct bytes name)
 {
-    buf_addf(why, "Bad arguments for vector similarity %s index %.*s", flat ? "FLAT" : "HNSW",
-             (int)name.len, (const char *)name.data);
+    static const char *const names[][2] = {{"TYPE", "type"},
+                                           {"DIM", "dim"},
+                                           {"DISTANCE_METRIC", "metric"},
+                                           {"INITIAL_CAP", "initial cap"},
+                                           {"BLOCK_SIZE", "blocksize"},
+                                           {"M", "m"},
+                                           {"EF_CONSTRUCTION", "efConstruction"},
+                                           {"EF_RUNTIME", "efRuntime"},
+                                           {"EPSILON", "epsilon"}};
+    struct bytes known = name;
+    for (uint32_t i = 0; i < COUNT_OF(names); i++)
+        if (bytes_is(name, names[i][0])) known = bytes_of(names[i][1]);
+    buf_addf(why, "Bad arguments for vector similarity %s index %.*s: %.*s has no valid value",
+             flat ? "FLAT" : "HNSW", (int)known.len, (const char *)known.data, (int)name.len,
+             (const char *)name.data);
     return false;
 }
 
@@ -111,23 +125,45 @@ static bool read_vector_option(struct args *a, struct field *f, struct vector_se
     return ok || wrong_value(why, v->flat, name);
 }
 
+static bool read_vector_options(struct args *a, struct field *f, struct vector_seen *seen,
+                                struct buf *why)
+{
+    uint32_t count;
+    if (!args_u32(a, UINT32_MAX, &count)) {
+        buf_addf(why,
+                 "Bad arguments for vector similarity number of parameters: Expected a number");
+        return false;
+    }
+    if (count % 2 != 0) {
+        buf_addf(why,
+                 "Bad number of arguments for vector similarity index: got %u but expected even "
+                 "number (as algorithm parameters should be submitted as named arguments)",
+                 count);
+        return false;
+    }
+    uint32_t left = a->count - a->at;
+    struct args options = {.v = a->v + a->at, .count = count < left ? count : left};
+    a->at += options.count;
+    while (args_left(&options))
+        if (!read_vector_option(&options, f, seen, why)) return false;
+    if (options.count < count)
+        buf_addf(why,
+                 "Bad number of arguments for vector similarity index: Expected %u parameters but "
+                 "got %u",
+                 count, options.count);
+    return options.count == count;
+}
+
 static bool read_vector(struct args *a, struct field *f, struct buf *why)
 {
     struct vector_seen seen = {0};
-    struct args options;
     f->vector = (struct vector_opts){.m = 16, .ef_construction = 200, .seed = 0x6d6f6f6e};
     f->vector.flat = args_next_is(a, "FLAT");
     if (!args_word(a, "FLAT") && !args_word(a, "HNSW") && !args_word(a, "SVS-VAMANA")) {
         buf_addf(why, "Bad arguments for vector similarity algorithm: Unknown argument");
         return false;
     }
-    if (!args_list(a, &options) || options.count % 2 != 0) {
-        buf_addf(why, "Bad number of arguments for vector similarity index: got %s",
-                 "no pairs of names and values");
-        return false;
-    }
-    while (args_left(&options))
-        if (!read_vector_option(&options, f, &seen, why)) return false;
+    if (!read_vector_options(a, f, &seen, why)) return false;
     const char *missing = !seen.type     ? "TYPE"
                           : !seen.dim    ? "DIM"
                           : !seen.metric ? "DISTANCE_METRIC"
@@ -308,8 +344,11 @@ static bool read_numbers(struct definition *d, struct args *a, struct buf *why, 
         double *to = (double *)(void *)((char *)d + numbers[i].at);
         if (!args_word(a, numbers[i].word)) continue;
         *took = true;
-        return (args_double(a, to) && *to >= 0 && *to <= numbers[i].max) ||
-               wrong_option(why, numbers[i].word);
+        if (args_double(a, to) && *to >= 0 && *to <= numbers[i].max) return true;
+        (void)wrong_option(why, numbers[i].word);
+        buf_addf(why, ": %s from 0 to %g", to == &d->score ? "Invalid score. It goes" : "it goes",
+                 numbers[i].max);
+        return false;
     }
     return true;
 }
@@ -403,7 +442,9 @@ static bool read_option(struct definition *d, struct args *a, struct buf *why)
     if (take_flag(a, flags, COUNT_OF(flags), d)) return true;
     if (!read_foreign(d, a, why, &took) || took) return why->len == 0;
     if (!read_numbers(d, a, why, &took) || took) return why->len == 0;
-    if (!read_names(d, a, why, &took) || took) return why->len == 0;
+    if (!read_names(d, a, why, &took)) return false;
+    if (took && !text_knows_language(d->language)) buf_addf(why, "Invalid language");
+    if (took) return why->len == 0;
     for (uint32_t i = 0; i < COUNT_OF(unsupported); i++)
         if (args_next_is(a, unsupported[i])) {
             buf_addf(why, "%s is not supported by this version", unsupported[i]);
@@ -451,10 +492,6 @@ static bool read_all(struct definition *d, struct buf *why)
     if (d->skips_scan && d->retain_ms > 0) {
         buf_addf(why,
                  "ERR a TEMPORAL index covers all keys of its prefixes: leave out SKIPINITIALSCAN");
-        return false;
-    }
-    if (!text_knows_language(d->language)) {
-        buf_addf(why, "Invalid language");
         return false;
     }
     a.at++;

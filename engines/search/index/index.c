@@ -6,6 +6,7 @@
 #include "engines/search/index/several.h"
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/text/words.h"
+#include "engines/search/vector/blob.h"
 #include "engines/search/vector/inspect.h"
 #include "engines/search/vector/team.h"
 #include "shard/base/clock.h"
@@ -428,21 +429,41 @@ static void remove_doc(struct index *ix, struct doc *doc, const struct values *w
     drop_doc(ix, doc);
 }
 
+/* The words are those of RediSearch where it has the same case. */
+static void describe_failure(const struct field *f, struct bytes v, const char *why,
+                             struct buf *out)
+{
+    double longitude = NAN, latitude = NAN;
+    bool is_plain = f->json == NULL && why == NULL;
+    if (is_plain && f->kind == FIELD_NUMERIC) {
+        buf_addf(out, "Invalid numeric value: '%.*s'", (int)(v.len < 128 ? v.len : 128),
+                 (const char *)v.data);
+    } else if (is_plain && f->kind == FIELD_GEO && !read_place(v, &longitude, &latitude)) {
+        if (isnan(latitude))
+            buf_addf(out, "Invalid geo string");
+        else
+            buf_addf(out, "Invalid geo coordinates: %f, %f", longitude, latitude);
+    } else if (is_plain && f->kind == FIELD_VECTOR &&
+               v.len != (size_t)f->vector.dim * blob_item_bytes(f->vector.type)) {
+        buf_addf(out, "Could not add vector with blob size %zu (expected size %zu)", v.len,
+                 (size_t)f->vector.dim * blob_item_bytes(f->vector.type));
+    } else {
+        buf_addf(out, "Invalid %s value of field `%.*s`", field_kind_name(f->kind),
+                 (int)f->name.len, (const char *)f->name.data);
+        if (f->kind == FIELD_VECTOR)
+            buf_addf(out, ": an array of %u numbers expected", f->vector.dim);
+        if (why != NULL) buf_addf(out, ": %s", why);
+    }
+}
+
 static void note_failure(struct index *ix, const struct doc *doc, uint32_t i, struct bytes v,
                          const char *why)
 {
-    const struct field *f = &ix->def->fields[i];
     if (ix->hides_failures) return;
     ix->failures++;
     ix->error.len = ix->error_key.len = 0;
     buf_add_bytes(&ix->error_key, scope_remove(ix->def->scope, doc_key(doc)));
-    buf_addf(&ix->error, "Invalid %s value of field `%.*s`", field_kind_name(f->kind),
-             (int)f->name.len, (const char *)f->name.data);
-    if (f->kind == FIELD_VECTOR && f->json != NULL)
-        buf_addf(&ix->error, ": an array of %u numbers expected", f->vector.dim);
-    else if (f->kind == FIELD_VECTOR)
-        buf_addf(&ix->error, ": %zu bytes, %u dimensions expected", v.len, f->vector.dim);
-    if (why != NULL) buf_addf(&ix->error, ": %s", why);
+    describe_failure(&ix->def->fields[i], v, why, &ix->error);
     if (ix->field_failures == NULL)
         ix->field_failures =
             mem_zalloc(MEM_ENGINE, ix->def->fields_count * sizeof *ix->field_failures);

@@ -122,8 +122,8 @@ bool answer_info(struct engine_state *e, struct engine_answer *a, uint32_t budge
     if (ix != NULL && compacts && compacts_more(e, ix, a, budget_us)) return true;
     if (ix != NULL)
         write_info(ix, a->out);
-    else /* Clients look for the words of RediSearch 2, or for those of Redis 8.10 and Valkey. */
-        answer_error(a->out, "Unknown index name: Index not found");
+    else
+        answer_error(a->out, ERR_NO_INDEX);
     return false;
 }
 

@@ -57,6 +57,9 @@ struct args params_with(struct args params, struct bytes value, struct arena *ar
 MUST_CHECK bool find_read_common(struct find *f, struct args *a, struct buf *why, bool *took);
 /* A copy of the arguments, in which the default dialect is named if it matters: shards of other nodes have their own settings. */
 struct bytes *find_copy_args(const struct bytes *argv, uint32_t *argc, struct arena *arena);
+/* Reads the two numbers of LIMIT. Larger ones than this, which no index reaches, are read as it. */
+#define LIMIT_MAX (1u << 30)
+MUST_CHECK bool find_read_limit(struct args *a, uint32_t *offset, uint32_t *count, struct buf *why);
 /* Is LIMIT within `setting`, one of search_settings? */
 MUST_CHECK bool find_check_limit(uint32_t offset, uint32_t count, int64_t setting, struct buf *why);
 /* Takes the next field of RETURN: `name AS other`, or a name. False: there is none. */

@@ -4,6 +4,7 @@
 
 #include <inttypes.h>
 #include <math.h>
+#include <stdlib.h>
 
 static bool refuse(struct buf *why, const char *text)
 {
@@ -13,11 +14,18 @@ static bool refuse(struct buf *why, const char *text)
 
 /* ---- FILTER and GEOFILTER: the same as in the query */
 
-static bool read_bound(struct bytes text, double *out, bool *excluded)
+/* Takes a `(` off the text. */
+static bool read_bound(struct bytes *text, double *out, bool *excluded)
 {
-    *excluded = text.len > 0 && text.data[0] == '(';
-    if (*excluded) text = bytes_view(text.data + 1, text.len - 1);
-    return num_parse_double(text, out);
+    *excluded = text->len > 0 && text->data[0] == '(';
+    if (*excluded) *text = bytes_view(text->data + 1, text->len - 1);
+    return num_parse_double(*text, out);
+}
+
+static bool refuse_bound(struct buf *why, const char *which, struct bytes text)
+{
+    buf_addf(why, "Bad %s range: %.*s", which, (int)text.len, (const char *)text.data);
+    return false;
 }
 
 static struct node *add_filter(struct find *f, struct arena *arena, enum node_kind kind)
@@ -46,11 +54,13 @@ static bool read_filter(struct find *f, struct args *a, struct arena *arena, str
     struct node *n = add_filter(f, arena, NODE_RANGE);
     struct bytes *name = arena_alloc(arena, sizeof *name);
     n->fields = (struct args){.v = name, .count = 1};
-    if (!args_field(a, name) || !read_bound(a->v[a->at], &n->range.min, &n->range.above_min) ||
-        !read_bound(a->v[a->at + 1], &n->range.max, &n->range.below_max))
-        return refuse(why, "Bad lower or upper range");
-    a->at += 2;
-    return true;
+    if (!args_field(a, name)) return false;
+    struct bytes from = a->v[a->at++], to = a->v[a->at++];
+    struct range *r = &n->range;
+    return (read_bound(&from, &r->min, &r->above_min) || refuse_bound(why, "lower", from)) &&
+           (read_bound(&to, &r->max, &r->below_max) || refuse_bound(why, "upper", to)) &&
+           (!range_is_swapped(r) ||
+            (isinf(r->min) ? refuse_bound(why, "lower", from) : refuse_bound(why, "upper", to)));
 }
 
 static bool read_geofilter(struct find *f, struct args *a, struct arena *arena, struct buf *why)
@@ -59,11 +69,19 @@ static bool read_geofilter(struct find *f, struct args *a, struct arena *arena, 
     if (a->count - a->at < 5) return refuse(why, "GEOFILTER requires 5 arguments");
     struct node *n = add_filter(f, arena, NODE_PLACE);
     n->fields = (struct args){.v = a->v + a->at++, .count = 1};
-    if (!args_double(a, &n->longitude) || !args_double(a, &n->latitude) ||
-        !args_double(a, &n->radius_m) || !query_unit(a->v[a->at++], &unit))
-        return refuse(why, "Bad arguments for GEOFILTER");
-    n->radius_m *= unit;
-    return true;
+    const char *wrong = !args_double(a, &n->longitude)  ? "lon"
+                        : !args_double(a, &n->latitude) ? "lat"
+                        : !args_double(a, &n->radius_m) ? "radius"
+                                                        : NULL;
+    struct bytes name = a->v[a->at++];
+    if (wrong != NULL)
+        buf_addf(why, "Bad arguments for <%s>: Could not convert argument to expected type", wrong);
+    else if (!query_unit(name, &unit))
+        buf_addf(why, "Bad arguments for GEOFILTER: Unknown distance unit %.*s", (int)name.len,
+                 (const char *)name.data);
+    else
+        n->radius_m *= unit;
+    return why->len == 0;
 }
 
 /* ---- the others */
@@ -89,22 +107,30 @@ static bool read_flag(struct find *f, struct args *a)
     return false;
 }
 
-static bool read_limit(struct find *f, struct args *a, struct buf *why)
+static bool read_count(struct args *a, uint32_t *out)
 {
-    f->has_limit = true;
-    if (!args_u32(a, UINT32_MAX, &f->offset) || !args_u32(a, UINT32_MAX, &f->count))
-        return refuse(why, "LIMIT needs two numeric arguments");
-    if (f->offset > FIND_RESULTS_MAX || f->count > FIND_RESULTS_MAX - f->offset)
-        return refuse(why, "LIMIT exceeds maximum of 1000000");
+    struct bytes text;
+    uint64_t n;
+    if (!args_take(a, &text) || !num_parse_u64(text, &n)) return false;
+    *out = n < LIMIT_MAX ? (uint32_t)n : LIMIT_MAX;
     return true;
+}
+
+bool find_read_limit(struct args *a, uint32_t *offset, uint32_t *count, struct buf *why)
+{
+    return (read_count(a, offset) && read_count(a, count)) ||
+           refuse(why, "LIMIT needs two numeric arguments");
 }
 
 static bool read_sort(struct find *f, struct args *a, struct buf *why)
 {
+    if (f->sort_by.len > 0)
+        return refuse(
+            why, "Multiple SORTBY steps are not allowed: FT.AGGREGATE sorts by several fields");
     if (!args_field(a, &f->sort_by)) return refuse(why, "Bad SORTBY arguments");
     f->descending = args_word(a, "DESC");
     if (!f->descending) (void)args_word(a, "ASC");
-    return true;
+    return !args_next_is(a, "MAX") || refuse(why, "SORTBY MAX is not supported by FT.SEARCH");
 }
 
 static bool read_list(struct args *a, struct args *to, struct buf *why, const char *name)
@@ -120,6 +146,53 @@ static bool read_keys(struct find *f, struct args *a, struct arena *arena, struc
     if (!read_list(a, &keys, why, "INKEYS")) return false;
     add_filter(f, arena, NODE_KEYS)->fields = keys;
     return true;
+}
+
+static bool read_return(struct find *f, struct args *a, struct buf *why)
+{
+    f->has_return = true;
+    if (!read_list(a, &f->returns, why, "RETURN")) return false;
+    struct args returns = f->returns;
+    for (struct shown s; find_next_shown(&returns, &s);)
+        if (s.as.data != s.name.data && bytes_is(s.as, "AS"))
+            return refuse(why, "Alias for RETURN cannot be `AS`");
+    return true;
+}
+
+static int by_name(const void *a, const void *b)
+{
+    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
+}
+
+static bool check_params(struct args params, struct buf *why)
+{
+    uint32_t count = params.count / 2;
+    struct bytes few[16],
+        *names = count <= COUNT_OF(few) ? few : mem_alloc(MEM_EXEC, count * sizeof *names);
+    for (uint32_t i = 0; i < count; i++)
+        names[i] = params.v[2 * i];
+    if (count > 1) qsort(names, count, sizeof *names, by_name);
+    for (uint32_t i = 1; i < count && why->len == 0; i++)
+        if (bytes_equal(names[i], names[i - 1]))
+            buf_addf(why, "Duplicate parameter `%.*s`", (int)names[i].len,
+                     (const char *)names[i].data);
+    if (names != few) mem_free(MEM_EXEC, names, count * sizeof *names);
+    return why->len == 0;
+}
+
+/* FT.AGGREGATE reads the same list twice, and a command that writes its own query adds a longer one. */
+static bool read_params(struct find *f, struct args *a, struct buf *why)
+{
+    struct args was = f->params;
+    if (!read_list(a, &f->params, why, "PARAMS")) return false;
+    if (f->params.count % 2 != 0)
+        return refuse(why, "Parameters must be specified in PARAM VALUE pairs");
+    if (f->params.v == was.v || (f->params.count > 0 && bytes_is(f->params.v[0], OWN_PARAM)))
+        return true;
+    return was.count == 0
+               ? check_params(f->params, why)
+               : refuse(why,
+                        "Multiple PARAMS are not allowed. Parameters can be defined only once");
 }
 
 /* Without effect on what is found; accepted because clients send them. */
@@ -159,9 +232,7 @@ bool find_read_common(struct find *f, struct args *a, struct buf *why, bool *too
     if (args_word(a, "VERBATIM")) return f->verbatim = true;
     if (args_word(a, "LENIENT")) return f->lenient = true;
     if (args_word(a, "SCORER")) return read_scorer(f, a, why);
-    if (args_word(a, "PARAMS"))
-        return (args_list(a, &f->params) && f->params.count % 2 == 0) ||
-               refuse(why, "Parameters must be specified in PARAM VALUE pairs");
+    if (args_word(a, "PARAMS")) return read_params(f, a, why);
     if (args_word(a, "DIALECT"))
         return (args_u32(a, 4, &f->dialect) && f->dialect > 0) ||
                refuse(why, !args_left(a) && f->dialect == 0 && bytes_is(a->v[a->at - 1], "DIALECT")
@@ -208,7 +279,8 @@ bool find_read_option(struct find *f, struct args *a, struct arena *arena, struc
     bool is_show;
     if (!show_read(&f->show, a, why, &is_show)) return false;
     if (is_show || read_flag(f, a)) return true;
-    if (args_word(a, "LIMIT")) return read_limit(f, a, why);
+    if (args_word(a, "LIMIT")) return f->has_limit = find_read_limit(a, &f->offset, &f->count, why);
+    if (args_word(a, "ADDSCORES")) return refuse(why, "ADDSCORES is not supported on FT.SEARCH");
     if (args_word(a, "AS_OF")) return read_as_of(f, a, why);
     if (args_word(a, "EXPAND")) return read_expand(f, a, why);
     if (args_word(a, "SORTBY")) return read_sort(f, a, why);
@@ -216,10 +288,7 @@ bool find_read_option(struct find *f, struct args *a, struct arena *arena, struc
     if (args_word(a, "GEOFILTER")) return read_geofilter(f, a, arena, why);
     if (args_word(a, "INKEYS")) return read_keys(f, a, arena, why);
     if (args_word(a, "INFIELDS")) return read_list(a, &f->fields, why, "INFIELDS");
-    if (args_word(a, "RETURN")) {
-        f->has_return = true;
-        return read_list(a, &f->returns, why, "RETURN");
-    }
+    if (args_word(a, "RETURN")) return read_return(f, a, why);
     if (args_word(a, "SPARSE")) { /* hybrid_args.c reads it */
         if (a->count - a->at < 2) return refuse(why, "SPARSE needs @field and a vector");
         a->at += 2;

@@ -1,9 +1,12 @@
 /* engines/search/query/find_ask.c: FT.SEARCH where it was sent: asks, puts the parts together, asks again, replies. */
+#include <float.h>
 #include <math.h>
 #include <stdio.h>
 
 #include "engines/search/query/hybrid.h"
 #include "shard/base/limits.h"
+
+#define REPEATS_SEEN_IN 32u /* The arguments of RETURN among which a repeated field is noticed. */
 
 void asking_free(struct asking *a)
 {
@@ -61,7 +64,7 @@ static void add_yield(struct reply *r, struct bytes name, double distance, int64
 {
     char number[48];
     /* Twelve digits, as RediSearch gives them, hold all of a float. */
-    bool is_float = fabs(distance) < 1e12 && (double)(float)distance == distance;
+    bool is_float = fabs(distance) <= (double)FLT_MAX && (double)(float)distance == distance;
     size_t len = is_float ? (size_t)snprintf(number, sizeof number, "%.12g", distance)
                           : num_format_double(number, distance);
     if (!isnan(distance)) add_pair(r, name, bytes_view(number, len), pairs);
@@ -86,6 +89,16 @@ static void reply_payload(struct reply *r, struct bytes fields)
         reply_null(r);
 }
 
+/* True if RETURN has named the same field under the same name before `s`, which it has just given. */
+static bool is_repeated(const struct args *returns, const struct shown *s)
+{
+    struct args before = {.v = returns->v, .count = returns->at};
+    for (struct shown other;
+         before.count <= REPEATS_SEEN_IN && find_next_shown(&before, &other) && args_left(&before);)
+        if (bytes_equal(other.as, s->as) && bytes_equal(other.name, s->name)) return true;
+    return false;
+}
+
 void asking_reply_fields(struct reply *r, const struct asking *a, const struct hit *one,
                          struct bytes fields)
 {
@@ -104,6 +117,7 @@ void asking_reply_fields(struct reply *r, const struct asking *a, const struct h
     for (struct reader in = {fields.data, fields.data + fields.len}; in.at < in.end;) {
         struct bytes name = read_bytes(&in), value = read_bytes(&in);
         bool returned = find_next_shown(&returns, &s);
+        if (returned && is_repeated(&returns, &s)) continue;
         if (returned && a->shows_scores && yield_of(a, s.as, &at)) continue; /* it stands above */
         if (returned && yield_of(a, s.name, &at))
             add_yield(r, s.as, one->yields[at], &pairs);

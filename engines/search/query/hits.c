@@ -45,7 +45,8 @@ static int by_value(const struct hit *a, const struct hit *b, const struct order
 int hit_compare(const struct hit *a, const struct hit *b, const struct order *o)
 {
     int order = by_value(a, b, o);
-    return order != 0 ? order : (a->place > b->place) - (a->place < b->place);
+    int tie = (a->place > b->place) - (a->place < b->place);
+    return order != 0 ? order : o->descending ? -tie : tie;
 }
 
 static int compare(const void *a, const void *b, void *order)

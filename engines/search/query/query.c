@@ -8,6 +8,7 @@
  *           | "ismissing(@"field")" | "exists("path")" | "@"field{"|"field} (":" value | comparison number)
  *   value   = "{"tag {"|" tag}"}" | "["from to"]" | "["longitude latitude radius unit"]" | "[VECTOR_RANGE" radius "$"blob"]"
  *           | "["relation "$"shape"]" | part
+ *   tag     = ["*"] piece {piece} ["*"] | "w'"pattern"'";  piece = word | '"'text'"' | "$"name
  *
  * A "$"name may stand for a word or a tag in all their forms, and for a whole pattern. Its value is never read as syntax.
  * Punctuation without a meaning separates words, as it does in texts; a backslash makes any character part of one. */
@@ -16,6 +17,9 @@
 #include <math.h>
 
 #include "engines/json/path.h"
+
+#define TAG_BYTES_MAX                                                                              \
+    65536u /* A tag of several pieces ends here, so that parameters cannot multiply. */
 
 struct parser {
     const uint8_t *data;
@@ -59,6 +63,15 @@ static void *refuse(struct parser *p, const char *text)
     return NULL;
 }
 
+static bool refuse_value(struct parser *p, const char *what, struct bytes value, const char *of,
+                         struct bytes name)
+{
+    if (p->why->len == 0)
+        buf_addf(p->why, "%s (%.*s) for %s`%.*s`", what, (int)(value.len < 64 ? value.len : 64),
+                 (const char *)value.data, of, (int)name.len, (const char *)name.data);
+    return false;
+}
+
 /* ---- characters */
 
 static bool is_word(uint8_t c)
@@ -100,13 +113,20 @@ static void skip_space(struct parser *p)
         p->at++;
 }
 
-/* … and punctuation between words. */
+/* Two apostrophes by themselves are the empty text. */
+static bool is_empty_quotes(const struct parser *p)
+{
+    return peek(p) == '\'' && peek_at(p, p->at + 1) == '\'' && !is_word(peek_at(p, p->at + 2)) &&
+           (p->at == 0 || !is_word(p->data[p->at - 1]));
+}
+
+/* Skips the spaces, control characters and punctuation between words. */
 static void skip_gap(struct parser *p)
 {
-    while (p->at < p->len && !is_arrow(p) &&
-           (is_space(p->data[p->at]) ||
-            (p->data[p->at] != 0 && strchr("!#&'+,./<=>?^`", p->data[p->at]) != NULL)))
-        p->at++;
+    for (; p->at < p->len && !is_arrow(p) && !is_empty_quotes(p); p->at++) {
+        uint8_t c = p->data[p->at];
+        if (c == 0 || (c > ' ' && c != 0x7f && strchr("!#&'+,./<=>?^`", c) == NULL)) return;
+    }
 }
 
 static bool take(struct parser *p, uint8_t c)
@@ -184,9 +204,25 @@ static bool read_token(struct parser *p, struct bytes *out)
     return true;
 }
 
+static bool is_number_param(struct parser *p)
+{
+    skip_space(p);
+    return peek(p) == '$' || ((peek(p) == '-' || peek(p) == '+') && peek_at(p, p->at + 1) == '$');
+}
+
+/* A parameter may have a sign of its own. */
 static bool read_number(struct parser *p, double *out)
 {
     struct bytes text;
+    if (is_number_param(p)) {
+        bool is_negated = peek(p) == '-';
+        p->at += peek(p) == '$' ? 1 : 2;
+        if (!read_param(p, &text)) return false;
+        if (!num_parse_double(text, out))
+            return refuse_value(p, "Invalid numeric value", text, "parameter ", p->near);
+        if (is_negated) *out = -*out;
+        return true;
+    }
     return read_token(p, &text) && (num_parse_double(text, out) || syntax(p) != NULL);
 }
 
@@ -284,6 +320,26 @@ static struct node *read_star(struct parser *p, struct args fields)
     return make_word(p, fields, open ? TEXT_INFIX : TEXT_SUFFIX, word);
 }
 
+/* RediSearch ends a word at a backslash before a letter or digit, and Moon's documents do not.
+ * So the query finds both the joined word and its pieces side by side. */
+static struct node *or_its_pieces(struct parser *p, struct node *joined)
+{
+    struct bytes word = joined->term.text;
+    uint8_t *apart = NULL;
+    for (size_t i = 0; i + 1 < word.len; i++) {
+        if (word.data[i] != '\\' || !is_word(word.data[++i]) || word.data[i] >= 0x80 ||
+            word.data[i] == '_')
+            continue;
+        if (apart == NULL) apart = memcpy(arena_alloc(p->arena, word.len), word.data, word.len);
+        apart[i - 1] = ' ';
+    }
+    if (apart == NULL) return joined;
+    joined->next = make_word(p, joined->fields, TEXT_WORD, bytes_view(apart, word.len));
+    struct node *any = make(p, NODE_OR, joined->fields);
+    if (any != NULL) any->kids = joined;
+    return any;
+}
+
 static struct node *read_plain(struct parser *p, struct args fields)
 {
     struct bytes word;
@@ -293,7 +349,8 @@ static struct node *read_plain(struct parser *p, struct args fields)
     if (!open && p->data[from] == '$')
         word = unescape(p, word); /* It is cut into words as a document with that value is. */
     p->at += open;
-    return make_word(p, fields, open ? TEXT_PREFIX : TEXT_WORD, word);
+    struct node *n = make_word(p, fields, open ? TEXT_PREFIX : TEXT_WORD, word);
+    return n == NULL || open || p->data[from] == '$' ? n : or_its_pieces(p, n);
 }
 
 static bool next_is(const struct parser *p, const char *text)
@@ -349,78 +406,87 @@ static struct node *read_exists(struct parser *p)
 
 /* ---- @field:{tags} */
 
-static struct bytes trim_end(struct bytes v)
+static bool ends_tag(const struct parser *p)
 {
-    while (v.len > 0 && is_space(v.data[v.len - 1]))
-        v.len--;
-    return v;
+    return p->at == p->len || peek(p) == '|' || peek(p) == '}' || peek(p) == '*';
 }
 
-/* Up to the next `|` or `}`. Characters that mean something elsewhere have to be escaped, so that nobody searches for what he did
- * not mean. */
-static bool read_bare_tag(struct parser *p, struct node *n)
+/* Characters that mean something elsewhere have to be escaped, but a number may have its sign. */
+static bool read_bare_piece(struct parser *p, struct buf *tag)
 {
-    uint8_t *to = arena_alloc(p->arena, p->len - p->at + 1);
-    size_t len = 0, kept = 0;
-    bool open = peek(p) == '*', closes = false;
-    p->at += open;
-    while (p->at < p->len && peek(p) != '|' && peek(p) != '}') {
-        uint8_t c = p->data[p->at];
-        if (closes && !is_space(c)) return syntax(p) != NULL;
-        if (c == '*') {
-            closes = true;
-            p->at++;
-            continue;
-        }
-        if (strchr("%-:;@[]{~\"()$", c) != NULL) return syntax(p) != NULL;
-        if (c == '\\' && p->at + 1 < p->len) {
-            c = p->data[++p->at];
-            kept = len + 1;
-        }
-        to[len++] = c;
-        p->at++;
+    uint8_t second = peek_at(p, p->at + 1);
+    if (peek(p) == '-' && second >= '0' && second <= '9') buf_add_byte(tag, p->data[p->at++]);
+    for (; !ends_tag(p) && !is_space(peek(p)); p->at++) {
+        if (strchr("%-:;@[]{~\"()$", peek(p)) != NULL) return syntax(p) != NULL;
+        p->at += peek(p) == '\\' && p->at + 1 < p->len;
+        buf_add_byte(tag, peek(p));
     }
-    struct bytes tag = trim_end(bytes_view(to, len));
-    if (tag.len < kept) tag.len = kept; /* an escaped space */
-    if (tag.len == 0) return syntax(p) != NULL;
-    p->near = n->text = tag;
-    n->how = open && closes ? TAGS_INFIX : open ? TAGS_SUFFIX : closes ? TAGS_PREFIX : TAGS_EXACT;
     return true;
 }
 
-/* $name, with a star before it, behind it, or both. */
-static bool read_param_tag(struct parser *p, struct node *n)
+/* Between quotes, a backslash before a letter or a digit is part of the tag. */
+static bool read_quoted_piece(struct parser *p, struct buf *tag)
 {
-    bool open = peek(p) == '*';
-    p->at += 1u + open;
-    if (!read_param(p, &n->text)) return false;
-    bool closes = peek(p) == '*';
-    p->at += closes;
-    n->how = open && closes ? TAGS_INFIX : open ? TAGS_SUFFIX : closes ? TAGS_PREFIX : TAGS_EXACT;
+    struct bytes text;
+    uint8_t quote = p->data[p->at++];
+    if (!read_quoted(p, quote, &text)) return false;
+    for (size_t i = 0; i < text.len; i++) {
+        uint8_t next = i + 1 < text.len ? text.data[i + 1] : 'a';
+        i += text.data[i] == '\\' && (!is_word(next) || next == '_' || next >= 0x80);
+        buf_add_byte(tag, text.data[i]);
+    }
     return true;
+}
+
+static bool read_piece(struct parser *p, struct node *n, struct buf *tag)
+{
+    struct bytes value;
+    if (peek(p) == '"' || (is_empty_quotes(p) && tag->len == 0)) return read_quoted_piece(p, tag);
+    if (peek(p) != '$') return read_bare_piece(p, tag);
+    p->at++;
+    n->has_param = true;
+    if (!read_param(p, &value)) return false;
+    buf_add_bytes(tag, value);
+    return true;
+}
+
+/* Reads words, quoted texts and parameters with the spaces between them, up to `|`, `}` or `*`. */
+static bool read_pieces(struct parser *p, struct node *n)
+{
+    struct buf tag = {.tag = MEM_EXEC};
+    bool ok = !ends_tag(p) || syntax(p) != NULL;
+    while (ok && !ends_tag(p)) {
+        ok = read_piece(p, n, &tag);
+        size_t from = p->at;
+        skip_space(p);
+        if (!ok || ends_tag(p)) break;
+        ok = (p->at > from && tag.len <= TAG_BYTES_MAX) || syntax(p) != NULL;
+        buf_add(&tag, p->data + from, p->at - from);
+    }
+    uint8_t *copy = arena_alloc(p->arena, tag.len + 1);
+    if (tag.len > 0) memcpy(copy, tag.data, tag.len);
+    n->text = bytes_view(copy, tag.len);
+    if (ok) p->near = n->text;
+    buf_free(&tag);
+    return ok;
 }
 
 static struct node *read_tag(struct parser *p, struct args fields)
 {
     struct node *n = make(p, NODE_TAG, fields);
-    struct bytes quoted;
-    bool ok;
-    skip_space(p);
     if (n == NULL) return NULL;
-    if (peek(p) == '"') {
-        p->at++;
-        ok = read_quoted(p, '"', &quoted);
-        if (ok) n->text = unescape(p, quoted);
-    } else if (peek(p) == '$' || next_is(p, "*$")) {
-        ok = read_param_tag(p, n);
-    } else if (next_is(p, "w'")) {
-        n->how = TAGS_WILDCARD;
-        ok = read_wildcard(p, &n->text);
-    } else {
-        ok = read_bare_tag(p, n);
-    }
     skip_space(p);
-    return ok ? n : NULL;
+    if (next_is(p, "w'")) {
+        n->how = TAGS_WILDCARD;
+        return read_wildcard(p, &n->text) ? n : NULL;
+    }
+    bool open = take(p, '*');
+    if (open && (next_is(p, "w'") || next_is(p, "\\w'")))
+        return syntax(p); /* It has its own stars. */
+    if (!read_pieces(p, n)) return NULL;
+    bool closes = take(p, '*');
+    n->how = open && closes ? TAGS_INFIX : open ? TAGS_SUFFIX : closes ? TAGS_PREFIX : TAGS_EXACT;
+    return n;
 }
 
 static struct node *read_tags(struct parser *p, struct args fields)
@@ -478,7 +544,7 @@ static struct node *read_place_rest(struct parser *p, struct node *n)
     n->latitude = n->range.max;
     if (!read_number(p, &n->radius_m) || !read_unit(p, &unit)) return NULL;
     if (!take(p, ']')) return syntax(p);
-    if (!(fabs(n->longitude) <= 180) || !(fabs(n->latitude) <= 85.05112878))
+    if (!(fabs(n->longitude) <= 180) || !(fabs(n->latitude) <= 90))
         return refuse(p, "Invalid GeoFilter lat/lon");
     if (!(n->radius_m > 0)) return refuse(p, "Invalid GeoFilter radius");
     n->radius_m *= unit;
@@ -519,16 +585,20 @@ static struct node *read_range(struct parser *p, struct args fields)
         n->kind = NODE_SHAPE;
         return read_token(p, &n->text) && take(p, ']') ? n : syntax(p);
     }
+    size_t from = p->at;
     if (!read_bound(p, &n->range.min, &n->range.above_min)) return NULL;
     p->at += is_dots(p) ? 2 : 0;
     (void)take(p, ',');
     if (take(p, ']')) {
         n->range.max = n->range.min;
-        return n;
+        return n->range.above_min ? syntax(p) : n;
     }
     if (!read_bound(p, &n->range.max, &n->range.below_max)) return NULL;
     (void)take(p, ',');
-    return take(p, ']') ? n : read_place_rest(p, n);
+    if (!take(p, ']')) return read_place_rest(p, n);
+    bool has_param = memchr(p->data + from, '$', p->at - from) != NULL;
+    if (!has_param || !range_is_swapped(&n->range)) return n;
+    return refuse(p, isinf(n->range.min) ? "Bad lower range: inf" : "Bad upper range: -inf");
 }
 
 /* @field == number, and the like. */
@@ -591,39 +661,48 @@ static bool is_hint(struct bytes name)
            bytes_is(name, "SEARCH_BUFFER_CAPACITY");
 }
 
-static void set_no_sound(struct node *n, bool off)
+static void set_sound(struct node *n, bool on)
 {
-    n->term.no_sound = off;
+    n->term.no_sound = !on;
+    n->needs_sound = on;
     for (n = n->kids; n != NULL; n = n->next)
-        set_no_sound(n, off);
+        set_sound(n, on);
 }
 
 static bool set_attribute(struct parser *p, struct node *n, struct bytes name, struct bytes value)
 {
     double number = 0;
-    bool is_number = num_parse_double(value, &number);
-    if (bytes_is(name, "weight") && is_number && number >= 0) {
+    bool ok = num_parse_double(value, &number);
+    bool is_true = bytes_is(value, "true") || bytes_is(value, "1");
+    bool is_bool = is_true || bytes_is(value, "false") || bytes_is(value, "0");
+    if (bytes_is(name, "weight")) {
+        ok = ok && number >= 0;
         n->weight = number;
-    } else if (bytes_is(name, "slop") && is_number && fabs(number) < INT32_MAX) {
-        n->slop = (int32_t)number;
-        n->has_slop = true;
+    } else if (bytes_is(name, "slop")) {
+        ok = n->has_slop = ok && fabs(number) < INT32_MAX;
+        n->slop = ok ? (int32_t)number : 0;
     } else if (bytes_is(name, "inorder")) {
-        n->in_order = bytes_is(value, "true") || bytes_is(value, "1");
-        n->has_slop = true;
+        n->in_order = is_true;
+        ok = n->has_slop = is_bool;
     } else if (bytes_is(name, "yield_distance_as")) {
         n->score_as = value;
-    } else if (bytes_is(name, "epsilon") && is_number && number >= 0) {
+        return true;
+    } else if (bytes_is(name, "epsilon")) {
+        ok = ok && number >= 0;
         n->epsilon = number;
     } else if (bytes_is(name, "phonetic")) {
-        set_no_sound(n, !bytes_is(value, "true") && !bytes_is(value, "1"));
-    } else if (is_ef(name) && is_number && number >= 1 && number <= UINT16_MAX) {
-        n->ef = (uint32_t)number;
-    } else if (!is_hint(name)) {
-        if (p->why->len == 0)
-            buf_addf(p->why, "Invalid attribute %.*s", (int)name.len, (const char *)name.data);
+        ok = is_bool;
+        set_sound(n, is_true);
+    } else if (is_ef(name)) {
+        ok = ok && number >= 1 && number <= UINT16_MAX;
+        n->ef = ok ? (uint32_t)number : 0;
+    } else if (is_hint(name)) {
+        return true;
+    } else {
+        buf_addf(p->why, "Invalid attribute %.*s", (int)name.len, (const char *)name.data);
         return false;
     }
-    return true;
+    return ok || refuse_value(p, "Invalid attribute: Invalid value", value, "", name);
 }
 
 /* From behind the arrow. */
@@ -677,8 +756,10 @@ static struct node *read_one(struct parser *p, struct args fields)
     case '@':
         return read_field(p);
     case '"':
+    case '\'':
         p->at++;
-        return read_quoted(p, '"', &text) ? make_word(p, fields, TEXT_PHRASE, text) : NULL;
+        return read_quoted(p, p->data[p->at - 1], &text) ? make_word(p, fields, TEXT_PHRASE, text)
+                                                         : NULL;
     default:
         break;
     }
@@ -693,7 +774,12 @@ static struct node *read_part(struct parser *p, struct args fields)
 {
     skip_gap(p);
     uint8_t sign = peek(p);
-    if (++p->depth > QUERY_DEPTH_MAX) return refuse(p, "Query is nested too deeply");
+    if (++p->depth > QUERY_DEPTH_MAX) {
+        buf_addf(p->why,
+                 "Query is nested too deeply: Parser stack overflow. Syntax error at offset %zu",
+                 p->at);
+        return NULL;
+    }
     struct node *n;
     if (sign == '-' || sign == '~') {
         p->at++;
@@ -887,30 +973,50 @@ static bool read_knn_option(struct parser *p, struct knn *knn)
         return true;
     }
     if (is_hint(name)) return true;
-    return refuse(p, "Error parsing vector similarity parameters: Invalid option") != NULL;
+    return refuse(p, is_ef(name)
+                         ? "Error parsing vector similarity parameters: Invalid value was given"
+                         : "Error parsing vector similarity parameters: Invalid option") != NULL;
+}
+
+static bool read_k(struct parser *p, struct knn *knn)
+{
+    struct bytes k;
+    uint64_t n;
+    bool is_param = peek(p) == '$';
+    if (!read_token(p, &k)) return false;
+    if (!num_parse_u64(k, &n))
+        return is_param ? refuse_value(p, "Invalid numeric value", k, "parameter ", p->near)
+                        : syntax(p) != NULL;
+    knn->k = (uint32_t)n;
+    return n <= 1000000 ||
+           refuse(p, "Error parsing vector similarity query: KNN finds at most 1000000") != NULL;
+}
+
+/* Reads `k @field $blob`. A missing vector is reported before a wrong parameter for k, as in RediSearch. */
+static bool read_knn_head(struct parser *p, struct knn *knn)
+{
+    skip_space(p);
+    struct parser at_k = *p;
+    if (take(p, '$'))
+        (void)read_raw(p);
+    else if (!read_k(p, knn))
+        return false;
+    if (!take(p, '@')) return syntax(p) != NULL;
+    knn->field = read_name(p);
+    skip_space(p);
+    if (peek(p) != '$') return syntax(p) != NULL;
+    return read_token(p, &knn->blob) && read_k(&at_k, knn);
 }
 
 static bool read_knn(struct parser *p, struct knn *knn)
 {
-    struct bytes k;
-    uint64_t n;
     struct node attributes = {0};
     p->at += 2;
     if (!take(p, '[')) return syntax(p) != NULL;
     skip_space(p);
     if (!next_is(p, "KNN")) return syntax(p) != NULL;
     p->at += 3;
-    if (!read_token(p, &k)) return false;
-    if (!num_parse_u64(k, &n)) return syntax(p) != NULL;
-    if (n > 1000000)
-        return refuse(p, "Error parsing vector similarity query: KNN finds at most 1000000") !=
-               NULL;
-    knn->k = (uint32_t)n;
-    if (!take(p, '@')) return syntax(p) != NULL;
-    knn->field = read_name(p);
-    skip_space(p);
-    if (peek(p) != '$') return syntax(p) != NULL;
-    if (!read_token(p, &knn->blob)) return false;
+    if (!read_knn_head(p, knn)) return false;
     while (!take(p, ']'))
         if (!read_knn_option(p, knn)) return false;
     if (has_attributes(p)) {

@@ -83,6 +83,16 @@ static const struct term *meant(const struct highlighter *h, struct bytes word)
     return NULL;
 }
 
+void highlighter_each(const struct highlighter *h, struct bytes value,
+                      void (*each)(void *ctx, struct bytes word), void *ctx)
+{
+    struct words words;
+    struct word word;
+    words_begin(&words, value, WORDS_OF_DOCUMENT);
+    while (words_next(&words, &word))
+        if (meant(h, word.text) != NULL) each(ctx, word.text);
+}
+
 /* ---- marks */
 
 struct marks {

@@ -11,6 +11,9 @@ struct highlighter;
 struct highlighter *highlighter_new(struct text *t, const struct text_term *terms, uint32_t count);
 void highlighter_free(struct highlighter *h);
 
+/* Calls `each` with every word of the value that is meant, in folded form. */
+void highlighter_each(const struct highlighter *h, struct bytes value,
+                      void (*each)(void *ctx, struct bytes word), void *ctx);
 /* Appends the value with `open` and `close` around each word that is meant. */
 void highlight(const struct highlighter *h, struct bytes value, struct bytes open,
                struct bytes close, struct buf *out);

@@ -1,0 +1,148 @@
+"""The corners of RediSearch's query language, options and steps, and the words of its errors."""
+import struct
+
+import pytest
+
+from moonlib.contents import pairs_of
+from moonlib.server import start_moon
+from moonlib.workspaces import refusal
+
+
+@pytest.fixture(name="node", scope="module")
+def fixture_node():
+    with start_moon(shards=3) as node:
+        yield node
+
+
+@pytest.fixture(name="c")
+def fixture_client(node):
+    with node.client() as client:
+        client.call("FLUSHALL")
+        yield client
+
+
+def make(c, schema, *values, before=""):
+    c.call("FT.CREATE", "i", *before.split(), "SCHEMA", "f", *schema.split())
+    c.pipeline([("HSET", i, "f", value) for i, value in enumerate(values)])
+
+
+def found(c, query, *more):
+    return sorted(map(int, c.call("FT.SEARCH", "i", query, "NOCONTENT", "LIMIT", 0, 1000, *more)[1:]))
+
+
+def column(c, steps, name="f", query="*"):
+    return [pairs_of(row).get(name) for row in c.call("FT.AGGREGATE", "i", query, *steps.split())[1:]]
+
+
+def refused(c, line):
+    return refusal(c, *line.split(" "))
+
+
+def test_a_number_from_a_parameter_may_have_a_sign(c):
+    make(c, "NUMERIC", -7, -2, 0, 2, 7, "inf")
+    for query, expected in [("@f:[-$n +$n]", [1, 2, 3]), ("@f:[(-$n (-$m]", [2, 3]), ("@f >= -$m", [4, 5]), ("@f==-$n", [1]), ("@f:[$n -$i]", [3, 4, 5])]:
+        assert found(c, query, "PARAMS", 6, "n", 2, "m", -7, "i", "-inf") == expected, query
+    for query, words in [("@f:[1 $w]", "Invalid numeric value (ten) for parameter `w`"), ("@f:[1 $i]", "Bad upper range"), ("@f:[(2]", "Syntax error"),
+                         ("@f:[--$i 3]", "Syntax error"), ("*=>[KNN $w @v $i]", "Invalid numeric value"), ("x=>{$inorder: perhaps}", "Invalid value (perhaps)")]:
+        assert words in refusal(c, "FT.SEARCH", "i", query, "PARAMS", 4, "w", "ten", "i", "-inf"), query
+
+
+def test_a_tag_is_made_of_words_quoted_texts_and_parameters(c):
+    make(c, "TAG", "dark blue", "-40", "a:b-c", "C:\\temp", "O'Neil", 'say "hi"')
+    for query, expected in [("{$a $b}", [0]), ("{dark $b | -40}", [0, 1]), ('{"dark" blue}', [0]), ('{"a:b"*}', [2]), ('{*"b-c"}', [2]),
+                            ('{ *":"* }', [2, 3]), (r'{"C:\temp"}', [3]), (r'{"C:\\temp"}', [3]), ("{O'Neil}", [4]), (r'{"say \"hi\""}', [5])]:
+        assert found(c, "@f:" + query, "PARAMS", 4, "a", "dark", "b", "blue") == expected, query
+    for query in ["{a-b}", "{*w'a?'}", '{"a"b}', "{}", "{*}", "{a* b}"]:
+        assert "Syntax error" in refusal(c, "FT.SEARCH", "i", "@f:" + query), query
+
+
+def test_control_characters_and_idle_backslashes_separate_words(c):
+    make(c, "TEXT", "red moon", r"red\moon", "moon")
+    assert (found(c, "red\x01moon"), found(c, r"red\moon")) == ([0], [0, 1])
+
+
+def test_a_condition_that_the_index_cannot_test_is_refused(c):
+    c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT", "g", "TAG", "e", "TEXT", "INDEXEMPTY", "PHONETIC", "dm:en")
+    c.call("HSET", 1, "t", "", "g", "", "e", "")
+    for query in ['@t:""', "@t:''", '@g:{""}', "@g:{x | ''}"]:
+        assert "INDEXEMPTY" in refusal(c, "FT.SEARCH", "i", query), query
+    assert found(c, "@e:''") == found(c, '@t|e:""') == [1]
+    assert "phonetics" in refusal(c, "FT.AGGREGATE", "i", "@t:jon=>{$phonetic: true}")
+    assert found(c, "jon=>{$phonetic: true}") == found(c, "@t:jon=>{$phonetic: false}") == []
+
+
+def test_options_that_contradict_each_other_are_refused(c):
+    make(c, "NUMERIC", 1)
+    for line, words in [("FT.SEARCH i * SORTBY f SORTBY g", "Multiple SORTBY"), ("FT.AGGREGATE i * SORTBY 1 @f SORTBY 1 @f", "Multiple SORTBY"),
+                        ("FT.SEARCH i * PARAMS 4 a 1 a 2", "Duplicate parameter `a`"), ("FT.AGGREGATE i * PARAMS 2 a 1 PARAMS 2 b 2", "Multiple PARAMS"),
+                        ("FT.AGGREGATE i * GROUPBY 1 @f REDUCE COUNT 0 AS f", "`f` specified more than once"), ("FT.SEARCH i * FILTER f (inf 3", "Bad lower range: inf"),
+                        ("FT.SEARCH i * GEOFILTER p 1 north 3 km", "<lat>"), ("FT.SEARCH i * RETURN 3 f AS as", "cannot be `AS`"),
+                        ("FT.AGGREGATE i * APPLY timefmt(@f,1)", "the format is a text"), ("FT.CREATE j SCORE 2 SCHEMA f TEXT", "Invalid score"),
+                        ("FT.CREATE j SCHEMA v VECTOR HNSW 4 M 8", "Expected 4 parameters but got 2")]:
+        assert words in refused(c, line), line
+
+
+def test_limit_cuts_the_sorted_rows_on_either_side_of_sortby(c):
+    make(c, "NUMERIC", *range(40))
+    for steps, expected in [("LIMIT 1 2 SORTBY 2 @f DESC", [38, 37]), ("LIMIT 0 12 APPLY -@f AS g SORTBY 1 @g", range(39, 27, -1)),
+                            ("LIMIT 1 5 SORTBY 2 @f DESC MAX 1", [38]), ("SORTBY 1 @f LIMIT 0 3 SORTBY 2 @f DESC", [2, 1, 0]),
+                            ("SORTBY 1 @f MAX 2 SORTBY 2 @f DESC", [1, 0])]:
+        assert list(map(int, column(c, steps))) == list(expected), steps
+    assert c.call("FT.AGGREGATE", "i", "*", "WITHSORTKEYS", "SORTBY", 1, "@f", "MAX", 1) == [40, b"#0", [b"f", b"0"]]
+    assert c.call("FT.AGGREGATE", "i", "*", "NOCONTENT") == [40]
+
+
+def test_the_settings_alone_bound_limit(c):
+    make(c, "NUMERIC", *range(5))
+    assert "LIMIT exceeds maximum of 1000000" in refused(c, "FT.SEARCH i * LIMIT 0 2000000")
+    assert len(column(c, "LIMIT 0 99999999999")) == 5
+    c.call("CONFIG", "SET", "search-max-search-results", -1, "search-max-aggregate-results", 3)
+    try:
+        assert len(c.call("FT.SEARCH", "i", "*", "NOCONTENT", "SORTBY", "f", "LIMIT", 1, 2**40)) == 5
+        assert len(column(c, "LOAD 1 f")) == 3
+    finally:
+        c.call("CONFIG", "SET", "search-max-search-results", 1000000, "search-max-aggregate-results", -1)
+
+
+def test_a_descending_order_is_the_ascending_one_reversed(c):
+    make(c, "NUMERIC", *[i % 3 for i in range(300)])
+    up, down = (c.call("FT.SEARCH", "i", "*", "NOCONTENT", "SORTBY", "f", way, "LIMIT", 0, 300)[1:] for way in ("ASC", "DESC"))
+    pages = [key for at in range(0, 300, 7) for key in c.call("FT.SEARCH", "i", "*", "NOCONTENT", "SORTBY", "f", "DESC", "LIMIT", at, 7)[1:]]
+    assert pages == down == up[::-1]
+
+
+def test_the_field_of_sortby_comes_first_under_its_name_in_the_schema(c):
+    c.call("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC", "t", "AS", "title", "TEXT", "SORTABLE")
+    c.call("HSET", 1, "t", "Moon", "n", 2)
+    assert c.call("FT.SEARCH", "i", "*", "SORTBY", "n")[2] == [b"n", b"2", b"t", b"Moon"]
+    assert c.call("FT.SEARCH", "i", "*", "SORTBY", "title")[2] == [b"title", b"moon", b"t", b"Moon", b"n", b"2"]
+    assert c.call("FT.SEARCH", "i", "*", "RETURN", 3, "n", "t", "n")[2] == [b"n", b"2", b"t", b"Moon"]
+
+
+def test_functions_of_rows(c):
+    make(c, "TEXT", "running moons run", "", "a moon")
+    terms = column(c, "APPLY matched_terms() AS m", "m", "run | moo*")
+    assert sorted(terms) == [[b"moon"], [b"running", b"moons", b"run"]]
+    assert column(c, "APPLY matched_terms(1) AS m", "m", "run") == [[b"running"]]
+    assert column(c, "APPLY matched_terms() AS m", "m") == column(c, "APPLY year(@f) AS m", "m") == [None] * 3
+    assert column(c, "APPLY timefmt(1e30) AS m LIMIT 0 1", "m") == [None]
+    assert column(c, "APPLY hour(-1) AS m LIMIT 0 1", "m") == [b"-3600"]
+    assert set(column(c, "APPLY split(@f) AS p GROUPBY 1 @p", "p")) == {b"running moons run", b"a moon", None}
+
+
+def test_a_cursor_ends_with_the_first_page_that_is_not_full(c):
+    make(c, "NUMERIC", *range(4))
+    page, cursor = c.call("FT.AGGREGATE", "i", "*", "WITHCURSOR", "COUNT", 4)
+    assert len(page) == 5 and c.call("FT.CURSOR", "READ", "i", cursor) == [[0], 0]
+    cursor = c.call("FT.AGGREGATE", "i", "*", "WITHCURSOR", "COUNT", 1)[1]
+    c.call("FT.DROPINDEX", "i")
+    assert "dropped while the cursor was idle" in refusal(c, "FT.CURSOR", "READ", "i", cursor)
+
+
+def test_info_says_why_a_document_was_left_out(c):
+    c.call("FT.CREATE", "i", *"SCHEMA n NUMERIC g GEO v VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2".split())
+    for field, value, words in [("n", "many", "Invalid numeric value: 'many'"), ("g", "here", "Invalid geo string"),
+                                ("g", "200,1", "Invalid geo coordinates: 200.000000, 1.000000"),
+                                ("v", struct.pack("f", 1), "Could not add vector with blob size 4 (expected size 8)")]:
+        c.pipeline([("DEL", "k"), ("HSET", "k", field, value)])
+        assert pairs_of(pairs_of(c.call("FT.INFO", "i"))["Index Errors"])["last indexing error"] == words.encode()
