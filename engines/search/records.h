@@ -20,11 +20,19 @@ enum {                      /* kinds of WAL records; arguments */
 /* The checks of arguments that the catalog of a cluster shares with the commands. They return NULL or the error. */
 struct args;
 const char *search_alter_fault(struct args *a); /* takes the words up to the first new field */
+struct definition;
+/* True if the first field of FT.ALTER, at which `a` stands, is in the definition. */
+bool search_has_altered(const struct definition *d, const struct args *a);
+/* Reads the options of FT.DROPINDEX, FT.DROP and their variants. */
+const char *search_drop_fault(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
+                              bool *deletes_out);
+/* True for FT._CREATEIFNX and its like, which answer OK if their work is done already. */
+bool search_may_repeat(const struct cmd_spec *spec);
 const char *search_synonyms_fault(struct bytes group, const struct bytes *words, uint32_t count);
 const char *search_words_fault(const struct bytes *words, uint32_t count);
 
-/* As FT.CREATE and its like, for the commands that Redis logs in their place. They may repeat what is done already. */
-cmd_run search_replay_create, search_replay_alter, search_replay_drop, search_replay_alias_del;
+/* FT._CREATEIFNX and the two drops, as they are meant in the log of a Redis server. */
+cmd_run search_replay_create, search_replay_drop;
 
 /* Logs and applies RECORD_DROP_SCOPE, in a command that runs on every shard. */
 void search_drop_scope(struct exec *x, struct bytes scope);

@@ -1,5 +1,5 @@
-/* The rights that the FT.* commands need. Reading an index needs the right to read its keys. Changing or dropping one, and
- * keeping history through one, needs the right to change them. Dictionaries, settings and the list of
+/* The rights that the FT.* commands need. Reading an index needs the right to read its keys. Changing or dropping one, keeping
+ * history through one and making a TEMPORARY one need the right to change them. Dictionaries, settings and the list of
  * indexes need the right to read all keys. */
 #include "engines/search/rights.h"
 
@@ -51,7 +51,7 @@ static bool may_create(const struct judge *j, const struct request *rq)
     struct definition *def = definition_new(j->db, 0, rq->argv + 1, rq->argc - 1, &why);
     buf_free(&why);
     if (def == NULL) return true; /* The command fails for the same reason. */
-    bool allowed = may_definition(j, def, def->retain_ms > 0);
+    bool allowed = may_definition(j, def, def->retain_ms > 0 || def->idle_ms_max > 0);
     definition_free(def);
     return allowed;
 }

@@ -6,6 +6,7 @@
 
 #include "engines/search/index/past.h"
 #include "engines/search/query/plan.h"
+#include "engines/search/temporary.h"
 #include "engines/search/version.h"
 #include "engines/workspace/workspace.h"
 #include "shard/base/limits.h"
@@ -111,6 +112,34 @@ void search_give_work(struct engine_state *e, struct index *ix)
     engine_wake(e->host);
 }
 
+_Atomic uint8_t search_dialects_used;
+
+static void keep_alive(struct index *ix)
+{
+    if (unlikely(ix->def->idle_ms_max > 0)) ix->used_ns = clock_mono_ns(&clock_real);
+}
+
+void search_note_use(struct index *ix, uint32_t dialect)
+{
+    uint8_t bit = (uint8_t)(1u << (dialect != 0 ? dialect : search_settings.default_dialect));
+    ix->uses++;
+    ix->dialects |= bit;
+    if (!(search_dialects_used & bit)) search_dialects_used |= bit;
+    keep_alive(ix);
+}
+
+bool search_find_idle(struct shard *s, uint32_t skipped, struct idle_index *out)
+{
+    const struct engine_state *e = engine_state_on(s, &search_engine);
+    for (const struct index *ix = e != NULL ? e->indexes : NULL; ix != NULL; ix = ix->next) {
+        const struct definition *d = ix->def;
+        if (d->idle_ms_max == 0 || index_idle_ms(ix) < d->idle_ms_max || skipped-- > 0) continue;
+        *out = (struct idle_index){d->db, d->name, d->idle_ms_max};
+        return true;
+    }
+    return false;
+}
+
 static void on_change(struct engine_state *e, const struct engine_change *c)
 {
     const struct saved *s = NULL;
@@ -137,6 +166,7 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         if (covered && unlikely(c->record->flags & RECORD_TIMED))
             stand_ins_watch(ix, c->key, c->record);
         ix->changes++;
+        keep_alive(ix);
         count_docs(e, ix);
         search_give_work(e, ix);
         changed = true;
@@ -214,6 +244,7 @@ void search_withdraw_uncommitted(struct shard *s, const struct request *rq)
 void search_entered(struct engine_state *e, struct index *ix, bool scans)
 {
     ix->scans = scans;
+    keep_alive(ix);
     stat_set(&e->indexes_count, stat_get(&e->indexes_count) + 1);
     search_give_work(e, ix);
 }
@@ -222,6 +253,7 @@ void search_left(struct engine_state *e, const struct index *ix)
 {
     stat_set(&e->indexes_count, stat_get(&e->indexes_count) - 1);
     stat_set(&e->docs_count, stat_get(&e->docs_count) - ix->counted_docs);
+    if (e->indexes == NULL) search_dialects_used = 0;
     e->index_bytes -= ix->counted_bytes;
     workspace_count_index(engine_shard(e->host), ix->def->name, -(int64_t)ix->counted_bytes);
     engine_wake(e->host);
@@ -434,8 +466,21 @@ static bool check(const struct engine_state *e, struct buf *why)
 // clang-format off
 #define CHANGES .flags = CMD_WRITE | CMD_DENYOOM, .spread = SPREAD_EVERY_OK, .group = "search", .since = "1.0.0"
 #define ASKS .flags = CMD_READONLY, .spread = SPREAD_CONN, .group = "search", .since = "1.0.0"
+#define DROPS .flags = CMD_WRITE | CMD_SHRINKS, .spread = SPREAD_EVERY_OK, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .proxy = VIA_CATALOG, .temporal = HISTORY_RECORDED, .rights = NEEDS_SEARCH_DD
 #define SUGGESTS .acl = ACL_SEARCH, .keys = {1, 1, 1}, .spread = SPREAD_KEY, .group = "search", .since = "1.0.0"
 static const struct cmd_spec rows[] = {
+    {.name = "FT._ALIASADDIFNX", .run = search__run_alias_add, .arity = 3, CHANGES, .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .workspace = IN_WS_ALL, .proxy = VIA_CATALOG,
+     .complexity = "O(1)", .summary = "As FT.ALIASADD, but does nothing if the alias exists.", .syntax = "alias index-name"},
+    {.name = "FT._ALIASDELIFX", .run = search__run_alias_del, .arity = 2, CHANGES, .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .workspace = IN_WS_ALL, .proxy = VIA_CATALOG,
+     .complexity = "O(1)", .summary = "As FT.ALIASDEL, but does nothing if there is no such alias.", .syntax = "alias"},
+    {.name = "FT._ALTERIFNX", .run = search__run_alter, .arity = -5, CHANGES, .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .proxy = VIA_CATALOG,
+     .complexity = "O(N), N the keys of the database, in the background", .summary = "As FT.ALTER, but does nothing if the index has the first of the fields.", .syntax = "index-name [SKIPINITIALSCAN] SCHEMA ADD field options [field options ...]"},
+    {.name = "FT._CREATEIFNX", .run = search__run_create, .arity = -5, CHANGES, .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .proxy = VIA_CATALOG,
+     .complexity = "O(N), N the keys of the database, in the background", .summary = "As FT.CREATE, but does nothing if the index exists.", .syntax = "index-name [option ...] SCHEMA field options [field options ...]"},
+    {.name = "FT._DROPIFX", .run = search__run_drop, .arity = -2, DROPS,
+     .complexity = "O(N), N the documents", .summary = "As FT.DROP, but does nothing if there is no such index.", .syntax = "index-name [KEEPDOCS]"},
+    {.name = "FT._DROPINDEXIFX", .run = search__run_drop, .arity = -2, DROPS,
+     .complexity = "O(1), with DD O(N), N the documents", .summary = "As FT.DROPINDEX, but does nothing if there is no such index.", .syntax = "index-name [DD]"},
     {.name = "FT._LIST", .run = search__run_list, .arity = 1, .flags = CMD_READONLY, .spread = SPREAD_FIRST, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH, .workspace = IN_WS_SCOPED,
      .complexity = "O(N), N the indexes", .summary = "Returns the names of all indexes of this database.", .syntax = ""},
     {.name = "FT.AGGREGATE", .run_conn = search__run_aggregate, .arity = -3, ASKS, .preset = PRESET_SEARCH, .txn = IN_TXN_INDEX,
@@ -464,7 +509,7 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(1)", .summary = "Returns or changes settings of searches, until the node stops.", .syntax = "<GET option | HELP option | SET option value>"},
     {.name = "FT.CREATE", .run = search__run_create, .arity = -5, CHANGES, .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .proxy = VIA_CATALOG,
      .complexity = "O(N), N the keys of the database, in the background", .summary = "Creates an index over hashes or JSON documents.",
-     .syntax = "index-name [ON <HASH | JSON>] [PREFIX count prefix [prefix ...]] [LANGUAGE language] [STOPWORDS count [word ...]] [SKIPINITIALSCAN] [TEMPORAL RETAIN milliseconds] "
+     .syntax = "index-name [ON <HASH | JSON>] [PREFIX count prefix [prefix ...]] [LANGUAGE language] [LANGUAGE_FIELD field] [STOPWORDS count [word ...]] [SKIPINITIALSCAN] [TEMPORARY seconds] [TEMPORAL RETAIN milliseconds] "
                "SCHEMA field [AS name] <TEXT | TAG | NUMERIC | GEO | GEOSHAPE | SPARSE | VECTOR algorithm count option [option ...]> [SORTABLE] [NOINDEX] [field ...]"},
     {.name = "FT.CURSOR", .run_conn = search__run_cursor, .arity = -4, ASKS, .preset = PRESET_SEARCH, .workspace = IN_WS_SECOND,
      .complexity = "O(N), N the rows", .summary = "Returns more rows of FT.AGGREGATE, or gives them up.", .syntax = "<READ | DEL> index-name cursor [COUNT count]"},
@@ -474,7 +519,9 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(N), N the words", .summary = "Removes words from a dictionary of spell checks.", .syntax = "dictionary word [word ...]"},
     {.name = "FT.DICTDUMP", .run = search__run_dict_dump, .arity = 2, .flags = CMD_READONLY, .spread = SPREAD_FIRST, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH,
      .complexity = "O(N), N the words", .summary = "Returns all words of a dictionary.", .syntax = "dictionary"},
-    {.name = "FT.DROPINDEX", .run = search__run_drop, .arity = -2, .flags = CMD_WRITE | CMD_SHRINKS, .spread = SPREAD_EVERY_OK, .group = "search", .since = "1.0.0", .preset = PRESET_SEARCH, .txn = IN_TXN_REFUSED, .proxy = VIA_CATALOG, .temporal = HISTORY_RECORDED, .rights = NEEDS_SEARCH_DD,
+    {.name = "FT.DROP", .run = search__run_drop, .arity = -2, DROPS,
+     .complexity = "O(N), N the documents", .summary = "Removes an index and, without KEEPDOCS, the keys that it covers. Older clients send it for FT.DROPINDEX.", .syntax = "index-name [KEEPDOCS]"},
+    {.name = "FT.DROPINDEX", .run = search__run_drop, .arity = -2, DROPS,
      .complexity = "O(1), with DD O(N), N the documents", .summary = "Removes an index; with DD also the keys that it covers.", .syntax = "index-name [DD]"},
     {.name = "FT.EXPAND", .run_conn = search__run_expand, .arity = -5, ASKS, .preset = PRESET_SEARCH,
      .complexity = "O(N), N the edges walked", .summary = "Finds the documents that a graph links to some keys.",
@@ -529,6 +576,13 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(log N), N the documents", .summary = "Returns the way of a vector search through the HNSW layers.", .syntax = "index-name field vector [EF_RUNTIME ef]"},
 };
 // clang-format on
+
+/* The variants of a command share its function, and are told apart by their rows. */
+bool search_may_repeat(const struct cmd_spec *spec)
+{
+    return spec->name[strlen("FT.")] == '_';
+}
+
 static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
 const struct engine search_engine = {

@@ -89,6 +89,7 @@ void catalog_log_synonyms(struct engine_state *e, uint8_t db, const struct bytes
 /* ---- dicts.c; argv likewise. How many words came or went; a dictionary goes with its last one. */
 uint32_t dicts_add(struct engine_state *e, uint8_t db, const struct bytes *argv, uint32_t argc);
 uint32_t dicts_remove(struct engine_state *e, uint8_t db, const struct bytes *argv, uint32_t argc);
+void dicts_drop(struct engine_state *e, const struct dictionary *d);
 void dicts_drop_scope(struct engine_state *e, struct bytes scope);
 void dicts_free(struct engine_state *e);
 const struct dictionary *dicts_find(const struct engine_state *e, uint8_t db, struct bytes scope,
@@ -109,6 +110,8 @@ void graphs_close(struct engine_state *e);
 void search_entered(struct engine_state *e, struct index *ix, bool scans);
 void search_left(struct engine_state *e, const struct index *ix);
 void search_give_work(struct engine_state *e, struct index *ix);
+/* Counts a query for FT.INFO. Dialect 0 is the default. */
+void search_note_use(struct index *ix, uint32_t dialect);
 /* Reads keys into the index until that time. True: it has all its documents. */
 bool search_build(struct engine_state *e, struct index *ix, uint64_t until);
 /* The share of the keys that it has still to read. */

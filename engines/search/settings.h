@@ -18,5 +18,7 @@ struct search_settings {
     _Atomic bool is_replica, in_cluster;
 };
 extern struct search_settings search_settings;
+/* For INFO: bit n is set if a query has used dialect n since the node last had no index. */
+extern _Atomic uint8_t search_dialects_used;
 
 #endif

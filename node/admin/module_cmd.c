@@ -3,6 +3,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "engines/search/settings.h"
 #include "node/admin/info.h"
 #include "node/commands.h"
 #include "node/worker.h"
@@ -47,6 +48,8 @@ void modules_info(struct info_writer *w, const struct info_sums *t)
                        modules[i].name, modules[i].version);
         info_str(w, "module", line);
     }
+    for (char name[] = "search_dialect_1"; name[15] <= '4'; name[15]++)
+        info_u64(w, name, search_dialects_used >> (name[15] - '0') & 1);
 }
 
 static void run_module_refused(struct call *c)

@@ -32,6 +32,7 @@ void requests__init(void); /* Called on the main thread at startup. */
  * (`base`), and produces a list of changes (`edit`) and a reply. */
 
 struct plan {
+    const struct cmd_spec *spec; /* NULL if no command asked for the change. */
     const struct bytes *argv;
     uint32_t argc;
     struct shard *shard;
@@ -144,6 +145,9 @@ void data__go_on(struct worker *w);
  * or NULL. */
 const char *data__progress(struct progress *progress);
 /* True while "@APPLY" commands are expected. Any thread may call it. */
+/* Opens a connection with the node's own rights. The requests of a local one take effect on this
+ * node alone, and those of another are routed like a client's. Returns NULL on failure. */
+struct flow_link *data__connect_to_self(struct worker *w, bool is_local, void (*notify)(void *));
 bool data__takes_commands(void);
 void data__close(void);
 /* listing.c: adds this node's indexes, libraries, workspaces and so on to `out`. */

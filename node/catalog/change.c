@@ -3,6 +3,7 @@
  * not changed. If they have, it is planned again. The reply is sent once the reachable nodes
  * have applied it. */
 #include "node/catalog/catalog_priv.h"
+#include "node/commands.h"
 #include "node/dispatch/dispatch.h"
 
 /* How long a change may wait for its turn, in this queue and against other nodes. */
@@ -22,6 +23,7 @@ struct pending {
     struct everywhere *ask;
     /* The callback for a change that the node makes on its own initiative. */
     void (*done)(bool ok);
+    const struct cmd_spec *spec;
     struct def *request; /* A copy of the command's arguments. */
     uint8_t proto;
     uint64_t until_ms, planned_at;
@@ -88,7 +90,8 @@ static void finish(struct pending *c)
 static void run_planner(struct pending *c, planner *run)
 {
     struct reply reply = {.out = &c->reply, .proto = c->proto};
-    struct plan p = {.argv = c->request->words,
+    struct plan p = {.spec = c->spec,
+                     .argv = c->request->words,
                      .argc = c->request->count,
                      .shard = &worker_self()->shard,
                      .base = catalog__wanted,
@@ -324,6 +327,7 @@ static void reply(struct call *call, void *arg, const struct bytes *parts, uint3
 void change__send(struct call *call, const struct change_kind *kind)
 {
     struct pending *c = pending_new(kind, call->argv, call->argc);
+    c->spec = commands_by_id(call->spec->id);
     c->proto = call_conn(call)->session.proto;
     count_changes(call_conn(call), 1);
     worker_ask(call, 0, kind->only_reads ? reads : arrives, reply, c);

@@ -84,7 +84,7 @@ static void on_link(void *unused)
     catalog__wake();
 }
 
-static struct flow_link *connect_to_self(struct worker *w)
+struct flow_link *data__connect_to_self(struct worker *w, bool is_local, void (*notify)(void *))
 {
     int ends[2];
     if (sock_pair(ends) < 0) return NULL;
@@ -96,11 +96,11 @@ static struct flow_link *connect_to_self(struct worker *w)
     }
     c->session.user = ACL_NODE;
     c->session.authenticated = true;
-    c->flags |= CONN_LOCAL;
+    if (is_local) c->flags |= CONN_LOCAL;
     /* With this durability, a reply means that the replicas have the change too. */
-    flow__client(c)->durability = TOPO_SYNC;
+    if (is_local) flow__client(c)->durability = TOPO_SYNC;
     struct flow_link *link = flow_link_open(&w->shard.reactor, &(struct bus_bulk){.fd = ends[1]});
-    if (link != NULL) link->notify = on_link;
+    if (link != NULL) link->notify = notify;
     return link;
 }
 
@@ -176,7 +176,7 @@ static void begin_round(struct worker *w)
     data.is_exact = true;
     takes_commands = true;
     if (commands.incomplete) note_error(BYTES_LIT("an index differs, and is built again"));
-    data.link = connect_to_self(w);
+    data.link = data__connect_to_self(w, true, on_link);
     if (data.link != NULL) {
         buf_add_bytes(&data.link->out, buf_bytes(&commands.wire));
         flow_link_flush(data.link);

@@ -13,6 +13,14 @@ static const struct def *look(const struct plan *p, struct bytes name)
     return plan__find(p, DEF_INDEX, alias != NULL ? def_word(alias, 1) : name);
 }
 
+static void reply_done_already(struct plan *p, const char *error)
+{
+    if (search_may_repeat(p->spec))
+        reply_ok(p->reply);
+    else
+        reply_error(p->reply, error);
+}
+
 /* ---- The planners for indexes. */
 
 static void define(struct plan *p, const struct bytes *words, uint32_t count, bool is_new)
@@ -34,9 +42,19 @@ static void define(struct plan *p, const struct bytes *words, uint32_t count, bo
 void indexes__create(struct plan *p)
 {
     if (look(p, p->argv[1]) != NULL)
-        reply_error(p->reply, "Index already exists");
+        reply_done_already(p, "Index already exists");
     else
         define(p, p->argv + 1, p->argc - 1, true);
+}
+
+static bool has_altered(const struct def *index, const struct args *a)
+{
+    struct buf why = {.tag = MEM_CLUSTER};
+    struct definition *def = definition_new(0, 0, index->words, index->count, &why);
+    bool has = def != NULL && search_has_altered(def, a);
+    if (def != NULL) definition_free(def);
+    buf_free(&why);
+    return has;
 }
 
 void indexes__alter(struct plan *p)
@@ -46,6 +64,10 @@ void indexes__alter(struct plan *p)
     const char *error = index != NULL ? search_alter_fault(&a) : "Unknown index name";
     if (error != NULL) {
         reply_error(p->reply, error);
+        return;
+    }
+    if (search_may_repeat(p->spec) && has_altered(index, &a)) {
+        reply_ok(p->reply);
         return;
     }
     struct buf words = {.tag = MEM_CLUSTER};
@@ -72,11 +94,12 @@ void indexes__remove(struct plan *p, const struct def *index)
 void indexes__drop(struct plan *p)
 {
     const struct def *index = look(p, p->argv[1]);
-    bool deletes = p->argc > 2 && bytes_is(p->argv[2], "DD");
-    if (index == NULL) {
-        reply_error(p->reply, "Unknown Index name");
-    } else if (p->argc > 3 || (p->argc == 3 && !deletes && p->argv[2].len > 0)) {
-        reply_error(p->reply, "Unknown argument");
+    bool deletes;
+    const char *error = search_drop_fault(p->spec, p->argv, p->argc, &deletes);
+    if (error != NULL) {
+        reply_error(p->reply, error);
+    } else if (index == NULL) {
+        reply_done_already(p, "Unknown Index name");
     } else {
         indexes__remove(p, index);
         plan__bury(p, &index->key, index->words[0], deletes);
@@ -91,9 +114,10 @@ static void set_alias(struct plan *p, bool may_exist)
 {
     if (plan__find(p, DEF_INDEX, p->argv[2]) == NULL) {
         reply_error(p->reply, "Unknown index name (or name is an alias itself)");
-    } else if (plan__find(p, DEF_INDEX, p->argv[1]) != NULL ||
-               (!may_exist && plan__find(p, DEF_ALIAS, p->argv[1]) != NULL)) {
+    } else if (plan__find(p, DEF_INDEX, p->argv[1]) != NULL) {
         reply_error(p->reply, "Alias already exists");
+    } else if (!may_exist && plan__find(p, DEF_ALIAS, p->argv[1]) != NULL) {
+        reply_done_already(p, "Alias already exists");
     } else {
         plan__put(p, DEF_ALIAS, p->argv + 1, 2);
         reply_ok(p->reply);
@@ -114,7 +138,7 @@ void indexes__alias_delete(struct plan *p)
 {
     const struct def *alias = plan__find(p, DEF_ALIAS, p->argv[1]);
     if (alias == NULL) {
-        reply_error(p->reply, "Alias does not exist");
+        reply_done_already(p, "Alias does not exist");
         return;
     }
     plan__drop(p, alias);

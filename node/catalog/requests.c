@@ -2,6 +2,7 @@
  * Such a request gets a copy of its command spec whose handler sends it to worker 0. The same
  * commands later come back on the catalog's own connection to take effect. They then get a copy
  * that `maxmemory` does not refuse, since the cluster has already decided. */
+#include "engines/search/records.h"
 #include "node/catalog/catalog_priv.h"
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
@@ -27,6 +28,13 @@ static const struct rule {
     {"ft.create", NULL, DATA(indexes__create), true},
     {"ft.alter", NULL, DATA(indexes__alter), true},
     {"ft.dropindex", NULL, DATA(indexes__drop), true},
+    {"ft.drop", NULL, DATA(indexes__drop), true},
+    {"ft._createifnx", NULL, DATA(indexes__create), true},
+    {"ft._alterifnx", NULL, DATA(indexes__alter), true},
+    {"ft._dropindexifx", NULL, DATA(indexes__drop), true},
+    {"ft._dropifx", NULL, DATA(indexes__drop), true},
+    {"ft._aliasaddifnx", NULL, DATA(indexes__alias_add), true},
+    {"ft._aliasdelifx", NULL, DATA(indexes__alias_delete), true},
     {"ft.aliasadd", NULL, DATA(indexes__alias_add), true},
     {"ft.aliasupdate", NULL, DATA(indexes__alias_update), true},
     {"ft.aliasdel", NULL, DATA(indexes__alias_delete), true},
@@ -81,10 +89,12 @@ void catalog_take(struct request *rq)
 enum catalog_followers catalog_followers_of(const struct request *rq)
 {
     const struct rule *rule = rule_for(rq->spec);
-    bool is_of_index = rule->kind.plan == indexes__create || rule->kind.plan == indexes__drop;
-    for (uint32_t i = 2; is_of_index && i < rq->argc; i++)
-        if (bytes_is(rq->argv[i], "DD") || bytes_is(rq->argv[i], "SKIPINITIALSCAN") ||
-            bytes_is(rq->argv[i], "TEMPORAL"))
+    bool deletes = false;
+    if (rule->kind.plan == indexes__drop)
+        (void)search_drop_fault(rq->spec, rq->argv, rq->argc, &deletes);
+    if (deletes) return FOLLOWERS_DEFINITIONS;
+    for (uint32_t i = 2; rule->kind.plan == indexes__create && i < rq->argc; i++)
+        if (bytes_is(rq->argv[i], "SKIPINITIALSCAN") || bytes_is(rq->argv[i], "TEMPORAL"))
             return FOLLOWERS_DEFINITIONS;
     return rule->lets_writes_follow ? FOLLOWERS_WRITES : FOLLOWERS_DEFINITIONS;
 }

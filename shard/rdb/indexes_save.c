@@ -216,8 +216,8 @@ static void take_field(struct writer *w)
 
 static void take_option(struct writer *w)
 {
-    static const char *const dropped[] = {"BM25_K1",     "BM25_B",      "RETAIN",
-                                          "PUNCTUATION", "MINSTEMSIZE", "INDEXALL"};
+    static const char *const dropped[] = {"BM25_K1",     "BM25_B",   "RETAIN",   "PUNCTUATION",
+                                          "MINSTEMSIZE", "INDEXALL", "TEMPORARY"};
     static const char *const lacks[] = {"NOOFFSETS", "NOHL", "NOFIELDS", "NOFREQS"};
     static const uint64_t lacking[] = {OFFSETS | BYTE_OFFSETS, BYTE_OFFSETS, FIELD_BITS,
                                        FREQUENCIES, 0};

@@ -61,11 +61,12 @@ def draw_definition(rng, workspace_ids):
     history = rng.choice([[], [], ["TEMPORAL", "RETAIN", 60000]])
     return rng.choice([
         ["FT.CREATE", index, "PREFIX", 1, rng.choice(["doc:", "d"]), *history, "SCHEMA", "t", rng.choice(["TEXT", "TAG", "NONSENSE"])],
-        ["FT.CREATE", index, "SCHEMA", "t", "TEXT"],
-        ["FT.ALTER", rng.choice([index, other]), "SCHEMA", rng.choice(["ADD", "ADD", "DROP"]), f"f{rng.randrange(4)}", "NUMERIC"],
-        ["FT.DROPINDEX", rng.choice([index, other]), *rng.choice([[], ["DD"], ["X"]])],
-        [rng.choice(["FT.ALIASADD", "FT.ALIASUPDATE"]), other, index],
-        ["FT.ALIASDEL", other],
+        [rng.choice(["FT.CREATE", "FT._CREATEIFNX"]), index, "SCHEMA", "t", "TEXT"],
+        [rng.choice(["FT.ALTER", "FT._ALTERIFNX"]), rng.choice([index, other]), "SCHEMA", rng.choice(["ADD", "ADD", "DROP"]), f"f{rng.randrange(4)}", "NUMERIC"],
+        [rng.choice(["FT.DROPINDEX", "FT._DROPINDEXIFX", "FT.DROP", "FT._DROPIFX"]), rng.choice([index, other]),
+         *rng.choice([[], ["DD"], ["KEEPDOCS"], ["X"]])],
+        [rng.choice(["FT.ALIASADD", "FT.ALIASUPDATE", "FT._ALIASADDIFNX"]), other, index],
+        [rng.choice(["FT.ALIASDEL", "FT._ALIASDELIFX"]), other],
         ["FT.SYNUPDATE", rng.choice([index, other]), f"g{rng.randrange(2)}", *words],
         [rng.choice(["FT.DICTADD", "FT.DICTDEL"]), rng.choice(DICTIONARIES), *words],
         ["FUNCTION", "LOAD", *rng.choice([[], ["REPLACE"]]), library(name, rng.randrange(10**9), rng.choice([name, "shared"]))],

@@ -9,10 +9,10 @@ LEFT_OUT = {
     **{name: "it changes the connection" for name in ("subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe")},
 }
 # What fills the keyspace is frequent, what empties it rare.
-WEIGHTS = {"flushdb": 0.01, "swapdb": 0.05, "ft.dropindex": 0.05, "function|flush": 0.1, "graph.delete": 0.1, "graph.drop": 0.1, "mq|drop": 0.1,
+WEIGHTS = {"flushdb": 0.01, "swapdb": 0.05, "function|flush": 0.1, "graph.delete": 0.1, "graph.drop": 0.1, "mq|drop": 0.1,
            "ws|create": 0.1, "del": 0.5, "unlink": 0.5, "hset": 12, "xadd": 10, "xgroup|create": 4, "xreadgroup": 4, "graph.query": 6,
            "mq|create": 3, "mq|push": 6, "mq|pop": 3, "rename": 4, "copy": 4, "ft.search": 6, "vadd": 4, "json.set": 6, "ts.add": 6, "ts.createrule": 2, "geoadd": 3, "zadd": 4,
-           "sadd": 4, "rpush": 4, "set": 3}
+           "sadd": 4, "rpush": 4, "set": 3, "ft.dropindex": 0.03, "ft.drop": 0.01, "ft._dropifx": 0.01, "ft._dropindexifx": 0.01}
 # Commands whose last useful reply is kept in Draw.heard.
 HEARD = ("DUMP", "BF.SCANDUMP", "CF.SCANDUMP", "MQ POP", "FUNCTION DUMP", "TEMPORAL.SNAPSHOT_AT", "SCRIPT LOAD", "WS CREATE", "FT.AGGREGATE")
 
@@ -128,3 +128,4 @@ RECIPES = {
     "ft.trace": lambda d: [index(d), "vector", near(d)[-1]],
     "ft.recommend": lambda d: [index(d), "POSITIVE", d.key("h")], "ft.expand": lambda d: [index(d), d.key("h"), "DEPTH", 2],
 }
+RECIPES.update({"ft._createifnx": RECIPES["ft.create"], "ft._alterifnx": RECIPES["ft.alter"]})

@@ -146,3 +146,35 @@ def test_info_says_why_a_document_was_left_out(c):
                                 ("v", struct.pack("f", 1), "Could not add vector with blob size 4 (expected size 8)")]:
         c.pipeline([("DEL", "k"), ("HSET", "k", field, value)])
         assert pairs_of(pairs_of(c.call("FT.INFO", "i"))["Index Errors"])["last indexing error"] == words.encode()
+
+
+def test_commands_that_may_be_repeated(c):
+    for line in ["FT._CREATEIFNX i SCHEMA f TEXT", "FT._ALTERIFNX i SCHEMA ADD g AS h TAG", "FT._ALIASADDIFNX other i"] * 2:
+        assert c.call(*line.split()) == b"OK"
+    c.call("HSET", 1, "f", "moon", "g", "red")
+    assert c.call("FT._CREATEIFNX", "i", "SCHEMA", "x", "TAG") == b"OK"
+    assert c.call("FT.SEARCH", "other", "moon @h:{red}", "NOCONTENT") == [1, b"1"]
+    for line in ["FT._ALIASDELIFX other", "FT._DROPINDEXIFX i", "FT._DROPIFX i"] * 2:
+        assert c.call(*line.split()) == b"OK"
+    for option, left in [(["KEEPDOCS"], 1), ([], 0)]:
+        make(c, "TEXT")
+        c.call("FT.DROP", "i", *option)
+        assert (c.call("DBSIZE"), c.call("FT._LIST")) == (left, [])
+
+
+def test_a_spell_check_keeps_to_the_fields_and_dictionaries_that_it_names(c):
+    c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT", "u", "TEXT")
+    c.pipeline([*[("HSET", i, "t", "moon") for i in range(6)], ("HSET", 6, "u", "moon"), ("HSET", 7, "t", "mood"), ("FT.DICTADD", "d", "MOOR")])
+    assert c.call("FT.SPELLCHECK", "i", "@u:mood") == [[b"TERM", b"mood", [[b"0.875", b"moon"]]]]
+    assert c.call("FT.SPELLCHECK", "i", "moot", "TERMS", "INCLUDE", "d", "FULLSCOREINFO") == [
+        8, [b"TERM", b"moot", [[b"7", b"moon"], [b"1", b"mood"], [b"0", b"MOOR"]]]]
+    assert "Dict does not exist: e" in refused(c, "FT.SPELLCHECK i moot TERMS EXCLUDE e")
+    assert "DIALECT requires" in refused(c, "FT.SPELLCHECK i moot DIALECT 9")
+
+
+def test_info_counts_each_use_once_and_knows_the_dialects(c):
+    make(c, "TEXT", "moon")
+    c.pipeline([("FT.SEARCH", "i", "moon"), ("FT.AGGREGATE", "i", "*", "DIALECT", 3), ("FT.EXPLAIN", "i", "*", "DIALECT", 1)])
+    info = pairs_of(c.call("FT.INFO", "i"))
+    assert (info["number_of_uses"], info["dialect_stats"][1::2]) == (3, [0, 1, 1, 0])
+    assert b"search_dialect_1:0\r\nsearch_dialect_2:1" in c.call("INFO", "modules")

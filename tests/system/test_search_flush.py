@@ -5,6 +5,7 @@ from moonlib.cluster import start_cluster
 from moonlib.psync import follow
 from moonlib.server import start_moon
 from moonlib.together import until
+from moonlib.workspaces import refusal
 
 
 def create(c, name, *options):
@@ -21,6 +22,7 @@ def test_a_flush_drops_indexes_on_all_copies(tmp_path, shards):
     def check(copy):
         assert names(copy, 1) == [] and names(copy) == [b"other", b"past"]
         assert copy.call("FT.SEARCH", "other", "@n:[1 1]", "NOCONTENT") == [1, b"b"]
+        assert "could not open dict" in refusal(copy, "FT.DICTDUMP", "words")
 
     with start_moon(shards=shards, folder=str(tmp_path), appendonly="yes") as node, node.client() as c:
         with start_moon(shards=3) as replica, replica.client() as r:
@@ -30,10 +32,12 @@ def test_a_flush_drops_indexes_on_all_copies(tmp_path, shards):
             assert names(r) == [b"early"]
             c.call("FT.ALIASADD", "other", "early")
             create(c, "past", "PREFIX", 1, "p:", "TEMPORAL", "RETAIN", 60000)
+            c.call("FT.DICTADD", "words", *range(100))
             c.call("SELECT", 1)
             create(c, "far")
             c.call("FLUSHDB")
             assert names(c, 1) == [] and names(c) == [b"early", b"past"]
+            assert len(c.call("FT.DICTDUMP", "words")) == 100
             c.pipeline([("MULTI",), ("FLUSHALL",), ("FT.CREATE", "other", "SCHEMA", "n", "NUMERIC"), ("HSET", "b", "n", 1), ("EXEC",)])
             until(lambda: r.call("EXISTS", "b"))
             check(c)

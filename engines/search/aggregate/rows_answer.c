@@ -309,7 +309,7 @@ static bool begin(struct making *m, const struct engine_answer *answer, uint64_t
     const struct step *shared = shared_step(m);
     if (shared != NULL && shared->kind == STEP_GROUP) m->groups = groups_new(shared, &m->arena);
     if (shared != NULL && shared->kind == STEP_SORT) m->sort = shared;
-    m->ix->uses += !plan_repeats(answer->plan);
+    if (!plan_repeats(answer->plan)) search_note_use(m->ix, a->find.dialect);
     a->query.plan = answer->plan;
     a->query.hidden_slots = answer->hidden_slots;
     if (!match_open(m->e->host, m->ix, &a->query, counts, &m->match, &m->why)) return false;

@@ -251,7 +251,8 @@ static void log_record(engine_put *put, void *to, uint64_t version, uint32_t kin
 
 enum { RESTATED_WORDS = 64 }; /* in one WAL record */
 
-static void restate_dict(const struct dictionary *d, engine_put *put, void *to, uint64_t version)
+static void log_dict(const struct dictionary *d, uint32_t kind, engine_put *put, void *to,
+                     uint64_t version)
 {
     struct bytes argv[1 + RESTATED_WORDS] = {d->name};
     struct lexicon_cursor at;
@@ -259,10 +260,10 @@ static void restate_dict(const struct dictionary *d, engine_put *put, void *to, 
     lexicon_seek(&d->words, BYTES_LIT(""), &at);
     while (lexicon_next(&at, &argv[argc]) != NULL) {
         if (++argc < COUNT_OF(argv)) continue;
-        log_record(put, to, version, RECORD_WORDS, d->db, argv, argc);
+        log_record(put, to, version, kind, d->db, argv, argc);
         argc = 1;
     }
-    if (argc > 1) log_record(put, to, version, RECORD_WORDS, d->db, argv, argc);
+    if (argc > 1) log_record(put, to, version, kind, d->db, argv, argc);
 }
 
 static void restate_synonyms(const struct index *ix, engine_put *put, void *to, uint64_t version)
@@ -288,7 +289,7 @@ void catalog_restate(const struct engine_state *e, engine_put *put, void *to)
     for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
         restate_synonyms(ix, put, to, e->version);
     for (const struct dictionary *d = e->dictionaries; d != NULL; d = d->next)
-        restate_dict(d, put, to, e->version);
+        log_dict(d, RECORD_WORDS, put, to, e->version);
 }
 
 /* ---- commands: the same on every shard */
@@ -346,11 +347,19 @@ static void run_define(struct exec *x, const struct bytes *argv, uint32_t argc)
     buf_free(&why);
 }
 
+static void reply_done_already(struct exec *x, const char *error)
+{
+    if (search_may_repeat(x->spec))
+        reply_ok(x->reply);
+    else
+        reply_error(x->reply, error);
+}
+
 void search__run_create(struct exec *x)
 {
     struct engine_state *e = engine_state_of(x, &search_engine);
     if (catalog_look(e, x->key.db, x->argv[1]) != NULL)
-        reply_error(x->reply, "Index already exists");
+        reply_done_already(x, "Index already exists");
     else
         run_define(x, x->argv + 1, x->argc - 1);
 }
@@ -363,6 +372,12 @@ const char *search_alter_fault(struct args *a)
     return args_left(a) ? NULL : "No fields provided";
 }
 
+bool search_has_altered(const struct definition *d, const struct args *a)
+{
+    bool is_renamed = a->at + 2 < a->count && bytes_is(a->v[a->at + 1], "AS");
+    return definition_field(d, a->v[is_renamed ? a->at + 2 : a->at]) != NULL;
+}
+
 void search__run_alter(struct exec *x)
 {
     struct engine_state *e = engine_state_of(x, &search_engine);
@@ -371,6 +386,8 @@ void search__run_alter(struct exec *x)
     const char *error = ix != NULL ? search_alter_fault(&a) : "Unknown index name";
     if (error != NULL) {
         reply_error(x->reply, error);
+    } else if (search_may_repeat(x->spec) && search_has_altered(ix->def, &a)) {
+        reply_ok(x->reply);
     } else {
         uint32_t more = a.count - a.at, argc = ix->def->argc + more;
         size_t bytes = 64;
@@ -420,17 +437,25 @@ static bool drop_with_keys(struct engine_state *e, struct exec *x, const struct 
     return ok;
 }
 
-void search__run_drop(struct exec *x)
+const char *search_drop_fault(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
+                              bool *deletes_out)
+{
+    bool is_old = strcasestr(spec->name, "DROPINDEX") == NULL;
+    bool has_option = argc == 3 && argv[2].len > 0;
+    *deletes_out = is_old;
+    if (argc > 3) return "Unknown argument: wrong number of arguments";
+    if (!has_option) return NULL;
+    *deletes_out = !is_old && bytes_is(argv[2], "DD");
+    bool keeps = bytes_is(argv[2], "_FORCEKEEPDOCS") || (is_old && bytes_is(argv[2], "KEEPDOCS"));
+    return *deletes_out || keeps ? NULL : "Unknown argument";
+}
+
+static void run_drop(struct exec *x, bool deletes)
 {
     struct engine_state *e = engine_state_of(x, &search_engine);
     struct index *ix = catalog_look(e, x->key.db, x->argv[1]);
-    bool deletes = x->argc > 2 && bytes_is(x->argv[2], "DD");
     if (ix == NULL) {
-        reply_error(x->reply, "Unknown Index name");
-        return;
-    }
-    if (x->argc > 3 || (x->argc == 3 && !deletes && x->argv[2].len > 0)) {
-        reply_error(x->reply, "Unknown argument");
+        reply_done_already(x, "Unknown Index name");
         return;
     }
     if (deletes) (void)search_build(e, ix, UINT64_MAX);
@@ -443,6 +468,16 @@ void search__run_drop(struct exec *x)
         reply_ok(x->reply);
     }
     exec_log_group_end(x);
+}
+
+void search__run_drop(struct exec *x)
+{
+    bool deletes;
+    const char *error = search_drop_fault(x->spec, x->argv, x->argc, &deletes);
+    if (error != NULL)
+        reply_error(x->reply, error);
+    else
+        run_drop(x, deletes);
 }
 
 void search_drop_scope(struct exec *x, struct bytes scope)
@@ -460,6 +495,18 @@ static bool goes_with_flush(const struct index *ix, struct bytes scope, int32_t 
            ix->def->retain_ms == 0;
 }
 
+static bool dict_goes_with_flush(const struct dictionary *d, struct bytes scope, int32_t db)
+{
+    return (db < 0 || d->db == db) && bytes_equal(scope_of(d->name), scope);
+}
+
+static void count_record(void *bytes, const struct engine_record *u)
+{
+    *(size_t *)bytes += 64;
+    for (uint32_t i = 0; i < u->argc; i++)
+        *(size_t *)bytes += u->args[i].len + 16;
+}
+
 bool search_flush_scope(struct exec *x, struct bytes scope, int32_t db)
 {
     struct engine_state *e = engine_state_of(x, &search_engine);
@@ -468,8 +515,17 @@ bool search_flush_scope(struct exec *x, struct bytes scope, int32_t db)
         return true;
     for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
         if (goes_with_flush(ix, scope, db)) bytes += ix->def->name.len + 64;
+    for (const struct dictionary *d = e->dictionaries; d != NULL; d = d->next)
+        if (dict_goes_with_flush(d, scope, db))
+            log_dict(d, RECORD_UNWORDS, count_record, &bytes, e->version);
     if (bytes == 0) return true;
     if (!exec_reserve(x, bytes + 64)) return false;
+    for (struct dictionary *d = e->dictionaries, *next; d != NULL; d = next) {
+        next = d->next;
+        if (!dict_goes_with_flush(d, scope, db)) continue;
+        log_dict(d, RECORD_UNWORDS, put_live, e, ++e->version);
+        dicts_drop(e, d);
+    }
     for (struct index *ix = e->indexes, *next; ix != NULL; ix = next) {
         next = ix->next;
         if (!goes_with_flush(ix, scope, db)) continue;
@@ -501,9 +557,10 @@ static void run_alias(struct exec *x, bool may_exist)
     const struct index *ix = catalog_find(e, x->key.db, x->argv[2]);
     if (ix == NULL) {
         reply_error(x->reply, "Unknown index name (or name is an alias itself)");
-    } else if (catalog_find(e, x->key.db, x->argv[1]) != NULL ||
-               (!may_exist && *find_alias(e, x->key.db, x->argv[1]) != NULL)) {
+    } else if (catalog_find(e, x->key.db, x->argv[1]) != NULL) {
         reply_error(x->reply, "Alias already exists");
+    } else if (!may_exist && *find_alias(e, x->key.db, x->argv[1]) != NULL) {
+        reply_done_already(x, "Alias already exists");
     } else {
         log_change(e, RECORD_ALIAS, x->key.db, x->argv + 1, 2);
         set_alias(e, x->key.db, x->argv[1], x->argv[2]);
@@ -526,7 +583,7 @@ void search__run_alias_del(struct exec *x)
     struct engine_state *e = engine_state_of(x, &search_engine);
     struct alias **link = find_alias(e, x->key.db, x->argv[1]);
     if (*link == NULL) {
-        reply_error(x->reply, "Alias does not exist");
+        reply_done_already(x, "Alias does not exist");
         return;
     }
     log_change(e, RECORD_UNALIAS, x->key.db, x->argv + 1, 1);
@@ -565,38 +622,8 @@ void search_replay_create(struct exec *x)
     run_define(x, x->argv + 1, x->argc - 1);
 }
 
-void search_replay_alter(struct exec *x)
-{
-    const struct index *ix =
-        catalog_look(engine_state_of(x, &search_engine), x->key.db, x->argv[1]);
-    struct args a = {.v = x->argv, .count = x->argc, .at = 2};
-    bool is_done =
-        ix != NULL && search_alter_fault(&a) == NULL &&
-        definition_field(
-            ix->def, a.v[a.at + 2 < a.count && bytes_is(a.v[a.at + 1], "AS") ? a.at + 2 : a.at]) !=
-            NULL;
-    if (is_done)
-        reply_ok(x->reply);
-    else
-        search__run_alter(x);
-}
-
 /* The documents that go with it are deleted by commands of their own. */
 void search_replay_drop(struct exec *x)
 {
-    uint32_t argc = x->argc;
-    x->argc = 2;
-    if (catalog_look(engine_state_of(x, &search_engine), x->key.db, x->argv[1]) != NULL)
-        search__run_drop(x);
-    else
-        reply_ok(x->reply);
-    x->argc = argc;
-}
-
-void search_replay_alias_del(struct exec *x)
-{
-    if (*find_alias(engine_state_of(x, &search_engine), x->key.db, x->argv[1]) != NULL)
-        search__run_alias_del(x);
-    else
-        reply_ok(x->reply);
+    run_drop(x, false);
 }

@@ -373,7 +373,7 @@ static bool read_names(struct definition *d, struct args *a, struct buf *why, bo
 }
 
 /* These options of RediSearch are refused, because ignoring them would change results. */
-static const char *const unsupported[] = {"LANGUAGE_FIELD", "TEMPORARY"};
+static const char *const unsupported[] = {"LANGUAGE_FIELD"};
 
 static bool read_temporal(struct definition *d, struct args *a, struct buf *why)
 {
@@ -383,6 +383,15 @@ static bool read_temporal(struct definition *d, struct args *a, struct buf *why)
         return true;
     buf_addf(why, "ERR write TEMPORAL RETAIN milliseconds, from 1 ms to 100 years");
     return false;
+}
+
+static bool read_temporary(struct definition *d, struct args *a, struct buf *why)
+{
+    uint32_t seconds;
+    if (!args_u32(a, UINT32_MAX, &seconds) || seconds == 0)
+        return wrong_option(why, "TEMPORARY: it takes a number of seconds from 1 on");
+    d->idle_ms_max = seconds * UINT64_C(1000);
+    return true;
 }
 
 /* Words end at all marks of ASCII but `_`, so only a list that says this can be followed. */
@@ -433,6 +442,7 @@ static bool read_option(struct definition *d, struct args *a, struct buf *why)
         return false;
     }
     if (args_word(a, "TEMPORAL")) return read_temporal(d, a, why);
+    if (args_word(a, "TEMPORARY")) return read_temporary(d, a, why);
     if (args_word(a, "PREFIX"))
         return (args_list(a, &d->prefixes) && d->prefixes.count > 0) || wrong_option(why, "PREFIX");
     if (args_word(a, "STOPWORDS")) {

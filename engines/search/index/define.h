@@ -51,7 +51,8 @@ struct definition {
     uint32_t stemmed_bytes_min;
     struct bytes language, score_field, payload_field;
     double score, k1, b;
-    int64_t retain_ms; /* TEMPORAL RETAIN; 0: it keeps no history */
+    int64_t retain_ms;    /* TEMPORAL RETAIN; 0: it keeps no history */
+    uint64_t idle_ms_max; /* TEMPORARY; 0: it stays */
     /* FILTER: which hashes are documents. Names: of fields in the hash; `__key` is the key's. */
     struct bytes filter_text;
     struct expr *filter;

@@ -75,6 +75,11 @@ uint32_t dicts_remove(struct engine_state *e, uint8_t db, const struct bytes *ar
     return count;
 }
 
+void dicts_drop(struct engine_state *e, const struct dictionary *d)
+{
+    drop(find(e, d->db, d->name));
+}
+
 void dicts_drop_scope(struct engine_state *e, struct bytes scope)
 {
     for (struct dictionary **link = &e->dictionaries; *link != NULL;) {

@@ -657,6 +657,11 @@ double index_backlog(const struct index *ix)
     return most;
 }
 
+uint64_t index_idle_ms(const struct index *ix)
+{
+    return (clock_mono_ns(&clock_real) - ix->used_ns) / 1000000;
+}
+
 uint64_t index_bytes(const struct index *ix)
 {
     uint64_t bytes = sizeof *ix + definition_bytes(ix->def) + docs_bytes(&ix->docs);

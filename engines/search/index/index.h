@@ -66,6 +66,8 @@ struct index {
     struct buf error, error_key;     /* the last one */
     struct failures *field_failures; /* the same by field; NULL: there were none */
     uint64_t uses;
+    uint8_t dialects; /* A bit for each dialect that a query has used. */
+    uint64_t used_ns; /* TEMPORARY: when it was last queried or changed. */
     uint64_t changes; /* of its documents, by writes */
     /* Counts the changes that can affect what matches. It begins at an arbitrary number, so that
      * the stamps of an index differ from those of one that it replaces. */
@@ -132,6 +134,8 @@ static inline struct labels *index_labels(const struct index *ix, const struct f
 }
 /* Vectors into their graph, words of the dead out. True: more to do. */
 bool index_work(struct index *ix, uint32_t budget_us);
+/* How long a TEMPORARY index has been neither queried nor changed on this shard. */
+uint64_t index_idle_ms(const struct index *ix);
 uint64_t index_bytes(const struct index *ix);
 /* The greatest share of the vectors of a field that lack their links, if that makes searches slow. */
 double index_backlog(const struct index *ix);

@@ -4,6 +4,7 @@
 
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/question.h"
+#include "engines/search/temporary.h"
 #include "engines/search/vector/saved.h"
 #include "shard/base/limits.h"
 
@@ -29,6 +30,8 @@ enum more_count {
     MORE_SORTABLE_BYTES,
     MORE_TAG_BYTES,
     MORE_SHAPE_BYTES,
+    MORE_DIALECTS, /* bits */
+    MORE_IDLE_MS,  /* The least of all shards counts. */
     MORE_COUNTS,
 };
 
@@ -53,7 +56,9 @@ static uint64_t sortable_bytes(const struct index *ix)
 static void write_more(const struct index *ix, struct buf *out)
 {
     uint64_t counts[MORE_COUNTS] = {[MORE_KEYS_BYTES] = table_bytes(&ix->docs.by_key),
-                                    [MORE_SORTABLE_BYTES] = sortable_bytes(ix)};
+                                    [MORE_SORTABLE_BYTES] = sortable_bytes(ix),
+                                    [MORE_DIALECTS] = ix->dialects,
+                                    [MORE_IDLE_MS] = index_idle_ms(ix)};
     if (ix->text != NULL) text_sizes(ix->text, &counts[MORE_TERMS], &counts[MORE_RECORDS]);
     for (uint32_t i = 0; i < ix->def->fields_count; i++) {
         enum field_kind kind = ix->def->fields[i].kind;
@@ -118,6 +123,8 @@ bool answer_info(struct engine_state *e, struct engine_answer *a, uint32_t budge
     question_read(&q, a->question, &arena);
     struct index *ix = catalog_look(e, q.db, q.argv[1]);
     bool compacts = q.argc > 2;
+    if (ix != NULL && bytes_is(q.argv[0], "FT.INFO")) ix->uses++;
+    if (ix != NULL && bytes_is(q.argv[0], "FT.CURSOR")) ix->used_ns = slice_until(0);
     arena_free(&arena);
     if (ix != NULL && compacts && compacts_more(e, ix, a, budget_us)) return true;
     if (ix != NULL)
@@ -170,8 +177,10 @@ static void read_error(struct told_field *f, struct reader *r)
 
 static void read_more(struct told *t, struct reader *r)
 {
-    for (uint32_t n = 0; n < MORE_COUNTS && r->at < r->end; n++)
-        t->more[n] += read_u64(r);
+    for (uint32_t n = 0; n < MORE_COUNTS && r->at < r->end; n++) {
+        uint64_t v = read_u64(r), *all = &t->more[n];
+        *all = n == MORE_DIALECTS ? *all | v : n != MORE_IDLE_MS ? *all + v : v < *all ? v : *all;
+    }
     for (struct told_field *f = t->fields; f < t->fields + t->def->fields_count && r->at < r->end;
          f++) {
         f->failures += read_u64(r);
@@ -189,7 +198,7 @@ static void add_up(struct told *t, const struct bytes *parts, uint32_t count)
         struct reader r = {parts[i].data, parts[i].data + parts[i].len};
         for (uint32_t n = 0; n < COUNTS; n++) {
             uint64_t v = read_u64(&r);
-            if (n != COUNT_LAST_DOC)
+            if (n != COUNT_LAST_DOC && n != COUNT_USES)
                 t->counts[n] += v;
             else if (v > t->counts[n])
                 t->counts[n] = v;
@@ -400,10 +409,18 @@ static void say_sizes(struct reply *r, const struct told *t)
     say_share(r, "bytes_per_record_avg", t->counts[COUNT_TEXT_BYTES], t->more[MORE_RECORDS]);
 }
 
+static void say_dialects(struct reply *r, uint64_t bits)
+{
+    reply_status(r, "dialect_stats");
+    reply_map(r, 4);
+    for (char name[] = "dialect_1"; name[8] <= '4'; name[8]++)
+        say_count(r, name, bits >> (name[8] - '0') & 1);
+}
+
 static void reply_told(struct reply *r, const struct told *t, uint8_t db)
 {
     bool scans = t->counts[COUNT_SCANS] > 0;
-    reply_map(r, 29 + t->def->has_stop_words);
+    reply_map(r, 30 + t->def->has_stop_words + (t->def->idle_ms_max > 0));
     say_definition(r, t->def); /* 4 */
     say_sizes(r, t);
     say_count(r, "hash_indexing_failures", t->counts[COUNT_FAILURES]);
@@ -413,6 +430,7 @@ static void reply_told(struct reply *r, const struct told *t, uint8_t db)
     say_count(r, "cleaning", 0);
     reply_status(r, "cursor_stats");
     search_reply_cursor_stats(r, db, t->def->name);
+    say_dialects(r, t->more[MORE_DIALECTS]);
     if (t->def->has_stop_words) say_list(r, "stopwords_list", &t->def->stop_words);
     say_errors(r, &t->all);
     say_statistics(r, t);
@@ -420,12 +438,13 @@ static void reply_told(struct reply *r, const struct told *t, uint8_t db)
     say_count(r, "backfill_in_progress", scans);
     say_double(r, "backfill_complete_percent", t->indexed);
     say(r, "state", scans ? "backfill_in_progress" : "ready");
+    if (t->def->idle_ms_max > 0) say_count(r, INFO_IDLE_MS, t->more[MORE_IDLE_MS]);
 }
 
 static void join_info(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct bytes part[ANSWER_PARTS_MAX];
-    struct told t = {0};
+    struct told t = {.more[MORE_IDLE_MS] = INT64_MAX};
     if (answers_failed(c, part, parts, count)) return;
     arena_init(&t.arena);
     add_up(&t, part, count);
@@ -446,7 +465,7 @@ static void ask(struct call *c, enum question kind, const struct bytes *argv, ui
 
 void ask_info(struct call *c, struct bytes index, engine_join *join, void *arg)
 {
-    const struct bytes argv[] = {c->argv[0], index};
+    const struct bytes argv[] = {bytes_of(c->spec->name), index};
     ask(c, ASK_INFO, argv, 2, join, arg);
 }
 

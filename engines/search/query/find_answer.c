@@ -363,7 +363,7 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     if (order.by == BY_NUMBER && f->sorting.field != NULL)
         match_want_first(f->match, f->sorting.field, order.descending, keep);
     if (keep == 0) match_skip_up_to(f->match, INFINITY);
-    f->ix->uses += !plan_repeats(a->plan);
+    if (!plan_repeats(a->plan)) search_note_use(f->ix, w->find.dialect);
     return true;
 }
 

@@ -2,7 +2,8 @@
  * its documents have each word and the words like it; the dictionaries are the same on all, so one shard speaks for them. */
 #include <stdlib.h>
 
-#include "engines/search/query/query.h"
+#include "engines/search/query/find.h"
+#include "engines/search/query/word_counts.h"
 #include "engines/search/question.h"
 #include "engines/search/text/pattern.h"
 #include "engines/search/text/words.h"
@@ -10,9 +11,17 @@
 
 struct asked_word {
     struct bytes typed, folded;
+    struct args fields; /* The query's names for it; none: all of TEXT. */
+};
+/* The byte that begins a shard's answer about a word. */
+enum {
+    WORD_IS_KNOWN = 1,
+    WORD_HAS_FIELDS = 2 /* A third list follows: the like words in its fields. */
 };
 struct spelling {
     struct arena arena;
+    struct find find;  /* for its dialect */
+    bool gives_counts; /* FULLSCOREINFO */
     uint32_t distance;
     struct asked_word *words; /* of the query, each once */
     uint32_t count, cap;
@@ -27,7 +36,8 @@ static struct bytes copy(struct arena *arena, struct bytes v)
     return bytes_view(to, v.len);
 }
 
-static void add_word(struct spelling *s, struct bytes typed, struct bytes folded)
+static void add_word(struct spelling *s, struct bytes typed, struct bytes folded,
+                     struct args fields)
 {
     for (uint32_t i = 0; i < s->count; i++)
         if (bytes_equal(s->words[i].folded, folded)) return;
@@ -38,7 +48,8 @@ static void add_word(struct spelling *s, struct bytes typed, struct bytes folded
         s->words = words;
         s->cap = cap;
     }
-    s->words[s->count++] = (struct asked_word){copy(&s->arena, typed), copy(&s->arena, folded)};
+    s->words[s->count++] =
+        (struct asked_word){copy(&s->arena, typed), copy(&s->arena, folded), fields};
 }
 
 static void add_words(struct spelling *s, const struct node *n)
@@ -52,7 +63,7 @@ static void add_words(struct spelling *s, const struct node *n)
         struct word word;
         words_begin(&words, n->term.text, WORDS_OF_QUESTION);
         while (words_next(&words, &word))
-            add_word(s, bytes_view(n->term.text.data + word.at, word.len), word.text);
+            add_word(s, bytes_view(n->term.text.data + word.at, word.len), word.text, n->fields);
     }
 }
 
@@ -87,11 +98,16 @@ static bool read_spelling(struct spelling *s, const struct bytes *argv, uint32_t
                                    "1 to 4");
         } else if (args_word(&a, "TERMS")) {
             if (!read_terms(&a, why)) return false;
+        } else if (args_next_is(&a, "DIALECT")) {
+            bool took;
+            if (!find_read_common(&s->find, &a, why, &took)) return false;
         } else {
-            a.at++; /* as RediSearch: DIALECT, and whatever else */
+            s->gives_counts |= args_next_is(&a, "FULLSCOREINFO");
+            a.at++; /* RediSearch ignores what it does not know. */
         }
     }
-    if (!query_read(&q, argv[2], QUERY_DIALECT_2, (struct args){.count = 0}, &s->arena, why))
+    if (!query_read(&q, argv[2], s->find.dialect == 1 ? QUERY_DIALECT_1 : QUERY_DIALECT_2,
+                    (struct args){.count = 0}, &s->arena, why))
         return false;
     add_words(s, q.root);
     return true;
@@ -119,13 +135,17 @@ static void suggest(const struct dictionary *d, struct bytes word, uint32_t dist
     struct bytes like;
     uint32_t skip;
     lexicon_seek(&d->words, BYTES_LIT(""), &at);
-    while (lexicon_next(&at, &like) != NULL)
-        if (fuzzy_matches(f, like, &skip)) write_bytes(out, like);
+    while (lexicon_next(&at, &like) != NULL) {
+        uint8_t folded[WORD_BYTES_MAX + 8];
+        if (fuzzy_matches(f, bytes_view(folded, word_fold(like, folded)), &skip))
+            write_bytes(out, like);
+    }
     fuzzy_free(f);
 }
 
 static void look_up(struct engine_state *e, const struct asked *q, const struct spelling *s,
-                    const struct asked_word *word, const struct text *t, struct buf *out)
+                    const struct asked_word *word, const struct text *t, bool has_fields,
+                    struct buf *out)
 {
     struct args a = {.v = q->argv, .count = q->argc, .at = 3};
     struct text_term exact = {.how = TEXT_EXACT, .text = word->typed};
@@ -141,7 +161,7 @@ static void look_up(struct engine_state *e, const struct asked *q, const struct 
         else
             known |= dict_has(d, word->folded);
     }
-    buf_add_byte(out, known);
+    buf_add_byte(out, (known ? WORD_IS_KNOWN : 0) | (has_fields ? WORD_HAS_FIELDS : 0));
     write_bytes(out, buf_bytes(&like));
     buf_free(&like);
 }
@@ -154,50 +174,94 @@ struct spell_job {
     bool is_half;    /* only those like it are to come */
     struct buf like; /* so far */
     struct text_steps steps;
+    struct buf why;
 };
 
 static struct spell_job *begin(struct bytes question)
 {
     struct spell_job *j = mem_zalloc(MEM_EXEC, sizeof *j);
-    struct buf why;
-    buf_init(&why, MEM_EXEC);
+    buf_init(&j->why, MEM_EXEC);
     buf_init(&j->like, MEM_EXEC);
     arena_init(&j->s.arena);
     question_read(&j->q, question, &j->s.arena);
-    bool ok = read_spelling(&j->s, j->q.argv, j->q.argc, &why);
-    assert(ok); /* it was read where it was sent */
-    buf_free(&why);
+    (void)read_spelling(&j->s, j->q.argv, j->q.argc, &j->why);
     return j;
 }
 
-static void count_exact(struct text *t, struct bytes word, struct buf *out)
+/* True if a document of this shard has the word in one of the fields. */
+static bool is_in_fields(const struct index *ix, const struct asked_word *of, struct bytes word)
 {
-    struct text_term q = {.how = TEXT_EXACT, .text = word};
-    struct buf counts;
-    buf_init(&counts, MEM_EXEC);
-    if (t != NULL) text_count(t, &q, &counts);
+    struct buf escaped = {.tag = MEM_EXEC};
+    query_escape(word, &escaped);
+    struct node n = {.fields = of->fields,
+                     .term = {.how = TEXT_EXACT, .text = buf_bytes(&escaped)}};
+    struct text_term term = query_term_of(ix->def, &n);
+    struct part *part = text_part(ix->text, &term, BYTES_LIT(""), &(struct text_scorer){0});
+    uint64_t any = 0;
+    for (uint32_t base = part->ops->next(part, 0); base != NO_DOC && any == 0;
+         base = part->ops->next(part, base + WINDOW_DOCS)) {
+        struct doc_window w = {.base = base};
+        part->ops->look(part, &w);
+        for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+            any |= w.bits[i];
+    }
+    part->ops->free(part);
+    buf_free(&escaped);
+    return any != 0;
+}
+
+static void count_exact(const struct index *ix, const struct asked_word *word, bool has_fields,
+                        struct buf *out)
+{
+    struct text_term q = {.how = TEXT_EXACT, .text = word->typed};
+    struct buf counts = {.tag = MEM_EXEC};
+    if (ix->text != NULL && (!has_fields || is_in_fields(ix, word, word->folded)))
+        text_count(ix->text, &q, &counts);
     write_bytes(out, buf_bytes(&counts));
     buf_free(&counts);
 }
 
+static void write_in_fields(const struct index *ix, const struct asked_word *word,
+                            struct bytes counts, struct buf *out)
+{
+    struct buf words = {.tag = MEM_EXEC};
+    struct bytes like;
+    for (uint64_t docs; ix->text != NULL && text_counts_next(&counts, &like, &docs);)
+        if (is_in_fields(ix, word, like)) write_bytes(&words, like);
+    write_bytes(out, buf_bytes(&words));
+    buf_free(&words);
+}
+
 /* Goes on with one word; true: it is not done. */
-static bool look_at_word(struct spell_job *j, struct engine_state *e, struct text *t,
+static bool look_at_word(struct spell_job *j, struct engine_state *e, const struct index *ix,
                          struct buf *out)
 {
     const struct asked_word *word = &j->s.words[j->at];
+    /* A node of an older version ends its question with the arguments, and reads no third list. */
+    bool has_fields = word->fields.count > 0 && j->q.rest.at < j->q.rest.end;
     struct text_term like = {
         .how = TEXT_FUZZY, .text = word->typed, .distance = (uint8_t)j->s.distance};
     if (!j->is_half) {
-        look_up(e, &j->q, &j->s, word, t, out);
-        count_exact(t, word->typed, out);
+        look_up(e, &j->q, &j->s, word, ix->text, has_fields, out);
+        count_exact(ix, word, has_fields, out);
         j->is_half = true;
     }
-    if (t != NULL && text_count_some(t, &like, &j->like, &j->steps)) return true;
+    if (ix->text != NULL && text_count_some(ix->text, &like, &j->like, &j->steps)) return true;
     write_bytes(out, buf_bytes(&j->like));
+    if (has_fields) write_in_fields(ix, word, buf_bytes(&j->like), out);
     j->like.len = 0;
     j->steps = (struct text_steps){.begun = false};
     j->is_half = false;
     return false;
+}
+
+static void check_dicts(const struct engine_state *e, struct spell_job *j)
+{
+    struct args a = {.v = j->q.argv, .count = j->q.argc, .at = 3};
+    struct bytes name;
+    for (bool includes; j->why.len == 0 && next_dict(&a, &includes, &name);)
+        if (dicts_find(e, j->q.db, scope_of(j->q.argv[1]), name) == NULL)
+            buf_addf(&j->why, "Dict does not exist: %.*s", (int)name.len, (const char *)name.data);
 }
 
 bool answer_spell(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
@@ -206,17 +270,25 @@ bool answer_spell(struct engine_state *e, struct engine_answer *a, uint32_t budg
     struct spell_job *j = a->job;
     if (j == NULL) a->job = j = begin(a->question);
     struct index *ix = a->cancelled ? NULL : catalog_look(e, j->q.db, j->q.argv[1]);
-    if (ix != NULL && !search_build(e, ix, until)) return true;
-    if (ix != NULL && !j->has_begun) {
+    if (ix == NULL && j->why.len == 0)
+        buf_addf(&j->why, a->cancelled ? ERR_CANCELLED : "Unknown Index name");
+    if (j->why.len == 0 && !search_build(e, ix, until)) return true;
+    if (j->why.len == 0 && !j->has_begun) {
         j->has_begun = true;
+        check_dicts(e, j);
+        search_note_use(ix, j->s.find.dialect);
         buf_add_byte(a->out, '+');
         write_u64(a->out, ix->docs.count);
     }
-    while (ix != NULL && j->at < j->s.count) {
-        if (!look_at_word(j, e, ix->text, a->out)) j->at++;
+    while (j->why.len == 0 && j->at < j->s.count) {
+        if (!look_at_word(j, e, ix, a->out)) j->at++;
         if (j->at < j->s.count && slice_over(until)) return true;
     }
-    if (ix == NULL) answer_error(a->out, a->cancelled ? ERR_CANCELLED : "Unknown Index name");
+    if (j->why.len > 0) {
+        buf_add_byte(&j->why, 0);
+        answer_error(a->out, (const char *)j->why.data);
+    }
+    buf_free(&j->why);
     buf_free(&j->like);
     arena_free(&j->s.arena);
     mem_free(MEM_EXEC, j, sizeof *j);
@@ -237,9 +309,16 @@ static int compare(const void *a, const void *b)
     return bytes_compare(x->word, y->word);
 }
 
-/* Words that documents have, then those that only a dictionary has. */
-static uint32_t gather(struct arena *arena, struct bytes counts, struct bytes like, uint64_t docs,
-                       struct suggestion **out)
+static bool is_listed(struct bytes list, struct bytes word)
+{
+    for (struct reader r = {list.data, list.data + list.len}; r.at < r.end;)
+        if (bytes_equal(read_bytes(&r), word)) return true;
+    return false;
+}
+
+/* Words that documents have, then those that only a dictionary has. `only` is NULL, or lists the former that count. */
+static uint32_t gather(struct arena *arena, struct bytes counts, const struct buf *only,
+                       struct bytes like, uint64_t docs, struct suggestion **out)
 {
     uint32_t all = 0, from_docs = 0;
     struct bytes word, left = counts;
@@ -250,7 +329,8 @@ static uint32_t gather(struct arena *arena, struct bytes counts, struct bytes li
         (void)read_bytes(&r);
     struct suggestion *v = *out = arena_alloc(arena, all * sizeof *v + 1);
     while (text_counts_next(&counts, &word, &with))
-        v[from_docs++] = (struct suggestion){word, (double)with / (double)docs};
+        if (only == NULL || is_listed(buf_bytes(only), word))
+            v[from_docs++] = (struct suggestion){word, (double)with / (double)docs};
     all = from_docs;
     for (struct reader r = {like.data, like.data + like.len}; r.at < r.end;) {
         word = read_bytes(&r);
@@ -289,26 +369,31 @@ static void reply_word(struct reply *r, struct bytes word, const struct suggesti
 static bool judge(struct call *c, struct spelling *s, struct bytes word, struct reader *parts,
                   uint32_t count, uint64_t docs)
 {
-    struct buf exact, close;
+    struct buf exact, close, in_fields = {.tag = MEM_EXEC};
     struct bytes like = {0};
-    bool known = false;
+    bool known = false, has_fields = true;
     buf_init(&exact, MEM_EXEC);
     buf_init(&close, MEM_EXEC);
     for (uint32_t i = 0; i < count; i++) {
-        known |= *parts[i].at++ != 0;
+        uint8_t flags = *parts[i].at++;
+        known |= (flags & WORD_IS_KNOWN) != 0;
+        has_fields &= (flags & WORD_HAS_FIELDS) != 0;
         like = read_bytes(&parts[i]); /* the same of each */
         enum rc rc = text_counts_add(&exact, read_bytes(&parts[i]));
         if (rc == RC_OK) rc = text_counts_add(&close, read_bytes(&parts[i]));
         assert(rc == RC_OK);
+        if (flags & WORD_HAS_FIELDS) buf_add_bytes(&in_fields, read_bytes(&parts[i]));
     }
     known |= exact.len > 0;
     if (!known) {
         struct suggestion *v;
-        uint32_t found = gather(&s->arena, buf_bytes(&close), like, docs, &v);
+        uint32_t found = gather(&s->arena, buf_bytes(&close), has_fields ? &in_fields : NULL, like,
+                                s->gives_counts ? 1 : docs, &v);
         reply_word(c->reply, word, v, found);
     }
     buf_free(&exact);
     buf_free(&close);
+    buf_free(&in_fields);
     return !known;
 }
 
@@ -323,10 +408,16 @@ static void reply_wrong(struct call *c, struct spelling *s, const struct bytes *
         docs += read_u64(&r[i]);
     }
     if (c->reply->proto == 3) {
-        reply_map(c->reply, 1);
+        reply_map(c->reply, 1 + s->gives_counts);
+        if (s->gives_counts) reply_status(c->reply, "total_docs");
+        if (s->gives_counts) reply_i64(c->reply, (int64_t)docs);
         reply_status(c->reply, "results");
     }
     struct reply_later later = reply_later(c->reply, c->reply->proto == 3 ? '%' : '*');
+    if (s->gives_counts && c->reply->proto != 3) {
+        reply_i64(c->reply, (int64_t)docs);
+        wrong++;
+    }
     for (uint32_t w = 0; w < s->count; w++)
         wrong += judge(c, s, s->words[w].folded, r, count, docs);
     reply_later_done(c->reply, later, wrong);
@@ -349,6 +440,7 @@ void search__run_spell(struct call *c)
     arena_init(&s->arena);
     if (read_spelling(s, c->argv, c->argc, &text)) {
         question_write(&text, ASK_SPELL, c->db, c->argv, c->argc);
+        buf_add_byte(&text, WORD_HAS_FIELDS);
         engine_ask(c, &search_engine, buf_bytes(&text), join_spell, s);
     } else {
         buf_add_byte(&text, 0);

@@ -90,12 +90,10 @@ static struct {
     cmd_run *run;
     struct cmd_spec spec;
 } internal[] = {
-    {"FT._CREATEIFNX", "FT.CREATE", .run = search_replay_create},
-    {"FT._ALTERIFNX", "FT.ALTER", .run = search_replay_alter},
-    {"FT._DROPINDEXIFX", "FT.DROPINDEX", .run = search_replay_drop},
-    {"FT._DROPIFX", "FT.DROPINDEX", .run = search_replay_drop},
+    {"FT._CREATEIFNX", "FT._CREATEIFNX", .run = search_replay_create},
+    {"FT._DROPINDEXIFX", "FT._DROPINDEXIFX", .run = search_replay_drop},
+    {"FT._DROPIFX", "FT._DROPIFX", .run = search_replay_drop},
     {"FT._ALIASADDIFNX", "FT.ALIASUPDATE", .run = NULL},
-    {"FT._ALIASDELIFX", "FT.ALIASDEL", .run = search_replay_alias_del},
 };
 
 static void copy_internal_rows(void)
@@ -109,6 +107,7 @@ static void copy_internal_rows(void)
 const struct cmd_spec *import_find_internal(struct bytes name)
 {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
+    if (name.len < 4 || (name.data[0] != '_' && name.data[3] != '_')) return NULL;
     (void)pthread_once(&once, copy_internal_rows);
     /* Redis 8.10 may write its search commands with `_` in front. */
     bool is_prefixed = name.len > 4 && bytes_is(bytes_view(name.data, 4), "_FT.");
@@ -123,8 +122,8 @@ bool import__can_run(struct rdb_in *in, uint64_t at, const struct resp_request *
 {
     *out = NULL;
     if (is_passed(r->argv[0]) || bytes_is(r->argv[0], "select")) return true;
-    const struct cmd_spec *spec = commands_find_call(r->argv, r->argc);
-    if (spec == NULL) spec = import_find_internal(r->argv[0]);
+    const struct cmd_spec *spec = import_find_internal(r->argv[0]);
+    if (spec == NULL) spec = commands_find_call(r->argv, r->argc);
     if (spec == NULL) return refuse(in, at, r, "Moon does not have this command");
     if (spec->run == NULL) return refuse(in, at, r, "this is not a write command");
     if (!spec_fits_arity(spec, r->argc)) return refuse(in, at, r, "wrong number of arguments");

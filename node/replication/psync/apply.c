@@ -43,7 +43,8 @@ struct request apply_prepare(uint8_t db, const struct bytes *argv, uint32_t argc
 {
     struct request rq = {
         .argv = argv, .argc = argc, .key = {.db = db}, .access = ACCESS_NO_TOUCH | ACCESS_FOREIGN};
-    const struct cmd_spec *spec = commands_find(argv[0]);
+    const struct cmd_spec *spec = import_find_internal(argv[0]);
+    if (spec == NULL) spec = commands_find(argv[0]);
     size_t bytes = 0;
     char name[32];
     /* rename-command applies to clients only, so try the original name. */
@@ -51,7 +52,6 @@ struct request apply_prepare(uint8_t db, const struct bytes *argv, uint32_t argc
         (void)snprintf(name, sizeof name, "%.*s", (int)argv[0].len, (const char *)argv[0].data);
         spec = commands_by_own_name(name);
     }
-    if (spec == NULL) spec = import_find_internal(argv[0]);
     if (spec != NULL && spec->subs != NULL)
         spec = argc > 1 ? commands_find_sub(spec, argv[1]) : NULL;
     if (spec == NULL || !spec_fits_arity(spec, argc)) return rq;

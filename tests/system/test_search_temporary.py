@@ -1,0 +1,45 @@
+"""A TEMPORARY index goes with its documents when nobody has used it for its time, and not before."""
+import time
+
+from moonlib.cluster import start_cluster
+from moonlib.contents import pairs_of
+from moonlib.server import start_moon
+from moonlib.together import until
+from moonlib.workspaces import refusal
+
+
+def create(c, name, seconds):
+    c.call("FT.CREATE", name, "PREFIX", 1, f"{name}:", "TEMPORARY", seconds, "SCHEMA", "t", "TEXT")
+
+
+def test_an_idle_index_goes_with_its_documents_also_after_a_restart(tmp_path):
+    with start_moon(shards=3, folder=str(tmp_path), appendonly="yes") as node, node.client() as c:
+        c.pipeline([("SELECT", 2), *[("HSET", f"{name}:{i}", "t", "moon") for name in ("long", "short") for i in range(20)]])
+        create(c, "long", 3600)
+        create(c, "short", 1)
+    with start_moon(shards=2, folder=str(tmp_path), appendonly="yes") as node, node.client() as c:
+        c.call("SELECT", 2)
+        until(lambda: c.call("FT._LIST") == [b"long"] and c.call("DBSIZE") == 20)
+        c.call("ACL", "SETUSER", "reader", "on", "nopass", "+@all", "%R~*")
+        c.call("AUTH", "reader", "any")
+        assert "NOPERM" in refusal(c, "FT.CREATE", "mine", "TEMPORARY", 1, "SCHEMA", "t", "TEXT")
+
+
+def test_a_write_on_any_node_keeps_an_index():
+    with start_cluster(primaries=2, replicas=0, shards=2) as cluster:
+        first, last = cluster.primaries
+        key = next(key for key in (f"busy:{i}" for i in range(50)) if not last.error("EXISTS", key))
+        create(first, "busy", 2)
+        written = began = time.monotonic()
+        while written < began + 3.2:
+            before = time.monotonic()
+            last.call("HSET", key, "t", before)
+            stays = first.call("FT._LIST") == [b"busy"]
+            if time.monotonic() - written >= 2:  # The machine has stalled, so the index may have been idle.
+                break
+            assert stays
+            written = before
+            time.sleep(0.1)
+        else:
+            assert pairs_of(first.call("FT.INFO", "busy"))["idle_ms"] <= (time.monotonic() - written) * 1000
+        until(lambda: [node.call("FT._LIST") for node in cluster.nodes] == [[], []])
