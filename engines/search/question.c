@@ -127,6 +127,8 @@ bool search__answer(struct engine_state *e, struct engine_answer *a, uint32_t bu
         return answer_count(e, a, budget_us);
     case ASK_FIND:
         return answer_find(e, a, budget_us);
+    case ASK_JUDGE:
+        return answer_judge(e, a, budget_us);
     case ASK_LOAD:
         return answer_load(e, a, budget_us);
     case ASK_LOOKUP:

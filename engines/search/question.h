@@ -19,6 +19,7 @@ enum question {
     ASK_ROWS = 'r',
     ASK_SPELL = 's',
     ASK_LOOKUP = 'k',
+    ASK_JUDGE = 'j',
 };
 
 struct asked { /* as it is read; borrowed from the question */
@@ -97,6 +98,7 @@ void search__aggregate(struct call *c, bool profiles);
 /* ---- each kind, on each shard. True: call again. */
 bool answer_count(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
+bool answer_judge(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_lookup(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool answer_info(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);

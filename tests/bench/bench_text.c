@@ -89,6 +89,8 @@ static uint64_t ask(struct text *t, const struct text_term *q)
     struct text_scorer scorer = {.weight = 1};
     text_totals(t, &scorer.docs, &scorer.words);
     struct part *p = text_part(t, q, buf_bytes(&counts), &scorer);
+    for (uint64_t bytes = 0; part_prepare(p, &bytes);)
+        continue;
     uint64_t total = 0;
     double least = 0;
     for (uint32_t base = 0; (base = p->ops->next(p, base)) != NO_DOC; base += WINDOW_DOCS) {

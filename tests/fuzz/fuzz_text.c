@@ -24,6 +24,8 @@ static uint32_t ask(struct text *t, const struct text_term *q)
     struct text_scorer scorer = {.weight = 1};
     text_totals(t, &scorer.docs, &scorer.words);
     struct part *p = text_part(t, q, buf_bytes(&sum), &scorer);
+    for (uint64_t bytes = 0; part_prepare(p, &bytes);)
+        continue;
     static double scores[WINDOW_DOCS];
     struct doc_window w = {.base = p->ops->next(p, 0), .scores = scores};
     if (w.base != NO_DOC) p->ops->look(p, &w);

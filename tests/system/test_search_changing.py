@@ -106,6 +106,33 @@ def test_what_is_returned_matches(node, search, rounds):
     together(client_of(node, write), client_of(node, read))
 
 
+@pytest.mark.parametrize("shown", [(), ("LOAD", 1, "@n"), ("APPLY", "1", "AS", "one")], ids=["keys", "fields", "steps"])
+@pytest.mark.parametrize("rounds", [60, pytest.param(2000, marks=pytest.mark.full)])
+def test_a_fused_score_is_that_of_one_version(node, shown, rounds):
+    """One version is first by its words and has no near vector, and the other is the reverse."""
+    done = threading.Event()
+    versions = [document("both", 1e6, "open", "rare"), document("both", 0, "open", "other")]
+    query = ("FT.HYBRID", "i", "SEARCH", "rare", "VSIM", "@v", "$b", "FILTER", "@n:[0 0] | @n:[100 110]", *shown, *ORIGIN)
+
+    def write(client):
+        for version in itertools.takewhile(lambda _: not done.is_set(), itertools.cycle(versions)):
+            client.pipeline([version] * 3)
+
+    def read(client):
+        try:
+            for _ in range(rounds):
+                rows = [pairs_of(row) for row in client.call(*query)[3]]
+                assert len(rows) >= PAGE - 1 and all(float(row["__score"]) < 1.01 / 61 for row in rows)
+        finally:
+            done.set()
+
+    try:
+        together(client_of(node, write), client_of(node, read))
+    finally:
+        with node.client() as c:
+            c.call("DEL", "both")
+
+
 @pytest.mark.parametrize("order", [(), ("SORTBY", 1, "@n", "MAX", 100)])
 def test_a_cursor_judges_changed_documents_again(order):
     with start_moon(shards=2) as node, node.client() as c:

@@ -71,7 +71,9 @@ static bool find_term(struct fulltext *f, const struct gderived *d, const struct
     struct part *part =
         f->c->failed ? NULL : text_part(d->text, &term, buf_bytes(&counts), &scorer);
     if (part != NULL) {
-        read_part(f, d, part, out);
+        for (uint64_t bytes = 0; gctx_work(f->c, STEP_WORK) && part_prepare(part, &bytes);)
+            continue;
+        if (!f->c->failed) read_part(f, d, part, out);
         part->ops->free(part);
     }
     buf_free(&counts);

@@ -733,6 +733,11 @@ static void ask_rows(struct call *c, struct result *s, struct bytes counts)
 
 /* ---- the first: how many have the words, if scores are rows' business */
 
+static void counted(struct call *c, void *result, struct bytes counts)
+{
+    c->conn != NULL ? ask_rows(c, result, counts) : result_free(result);
+}
+
 static void join_count(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct result *s = arg;
@@ -741,11 +746,7 @@ static void join_count(struct call *c, void *arg, const struct bytes *parts, uin
         result_free(s);
         return;
     }
-    struct buf counts;
-    buf_init(&counts, MEM_EXEC);
-    match_join_counts(part, count, &counts);
-    ask_rows(c, s, buf_bytes(&counts));
-    buf_free(&counts);
+    match_join_counts(c, &s->a.query, part, count, counted, s);
 }
 
 /* As FT.SEARCH asks, with what makes the query: its text, parameters and syntax. */

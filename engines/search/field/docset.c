@@ -161,19 +161,22 @@ bool docset_has(const struct docset *s, uint32_t doc)
     return i < c->count && list_of(c)[i] == in;
 }
 
-void docset_look(const struct docset *s, struct doc_window *w)
+void docset_chunk_look(struct docset_chunk *c, uint64_t *bits)
 {
-    uint32_t window = w->base / WINDOW_DOCS, at = find(s, window);
-    if (at == s->count || s->chunks[at].window != window) return;
-    struct docset_chunk *c = &s->chunks[at];
     if (c->cap == BITS_CAP) {
         for (uint32_t i = 0; i < WINDOW_WORDS; i++)
-            w->bits[i] |= c->bits[i];
+            bits[i] |= c->bits[i];
         return;
     }
     const uint16_t *list = list_of(c);
     for (uint32_t i = 0; i < c->count; i++)
-        w->bits[list[i] / 64] |= UINT64_C(1) << list[i] % 64;
+        bits[list[i] / 64] |= UINT64_C(1) << list[i] % 64;
+}
+
+void docset_look(const struct docset *s, struct doc_window *w)
+{
+    uint32_t window = w->base / WINDOW_DOCS, at = find(s, window);
+    if (at < s->count && s->chunks[at].window == window) docset_chunk_look(&s->chunks[at], w->bits);
 }
 
 uint32_t docset_next(const struct docset *s, uint32_t base)

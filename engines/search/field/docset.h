@@ -27,6 +27,8 @@ void docset_free(struct docset *s);
 void docset_add(struct docset *s, uint32_t doc);    /* may be in it already */
 void docset_remove(struct docset *s, uint32_t doc); /* may not be in it */
 bool docset_has(const struct docset *s, uint32_t doc);
+/* Adds the documents of one chunk to the bits of its window. */
+void docset_chunk_look(struct docset_chunk *c, uint64_t *bits);
 void docset_look(const struct docset *s, struct doc_window *w);
 uint32_t docset_next(const struct docset *s, uint32_t base); /* as part_ops.next */
 

@@ -18,14 +18,15 @@ struct tags;
 struct tags *tags_new(const struct tags_opts *opts);
 bool tags_free_some(struct tags *t);                             /* true: call again */
 void tags_put(struct tags *t, uint32_t doc, struct bytes value); /* the whole field: several tags */
+/* If a document has several values, all of them are removed, one after the other. */
 void tags_remove(struct tags *t, uint32_t doc, struct bytes was);
 /* Takes the next tag off the front of a field's value. False: there is none. */
 bool tags_split(struct bytes *rest, char separator, struct bytes *tag);
 enum tags_how { TAGS_EXACT, TAGS_PREFIX, TAGS_SUFFIX, TAGS_INFIX, TAGS_WILDCARD };
 /* Tags may come and go while it is there. */
 struct part *tags_part(struct tags *t, enum tags_how how, struct bytes tag);
-/* In the order of their bytes. False from `each` ends it. */
-void tags_each(const struct tags *t, bool (*each)(void *ctx, struct bytes tag, uint64_t docs),
+/* Visits the tags from `from` on in the order of their bytes, until `each` returns false. */
+void tags_each(const struct tags *t, struct bytes from, bool (*each)(void *ctx, struct bytes tag),
                void *ctx);
 uint64_t tags_count(const struct tags *t);
 uint64_t tags_bytes(const struct tags *t);
@@ -63,6 +64,9 @@ struct numbers_wanted {
 /* Clears bits of documents of a window that are not among them. */
 void numbers_narrow(const struct numbers *n, const struct numbers_wanted *wanted, uint32_t base,
                     uint64_t *bits);
+/* Sets the bits of a window's documents that pass the bar, which is not NaN, and clears the others. */
+void numbers_up_to_bar(const struct numbers *n, const struct numbers_wanted *wanted, uint32_t base,
+                       uint64_t *bits);
 uint64_t numbers_bytes(const struct numbers *n);
 
 /* ---- places */
@@ -103,8 +107,9 @@ struct sparse *sparse_new(void);
 bool sparse_free_some(struct sparse *s); /* true: call again */
 void sparse_put(struct sparse *s, uint32_t doc, struct bytes blob);
 void sparse_remove(struct sparse *s, uint32_t doc, struct bytes was);
-/* Sets the bits of those that share a dimension with the query, and adds their dot products to the scores. */
-void sparse_look(const struct sparse *s, struct bytes query, struct doc_window *w);
+/* Sets the bits of those that share a dimension with the query, and gives them their dot products as scores,
+ * which are 0 before. It may leave out those that score no more than `bar`, unless that is NaN. */
+void sparse_look(const struct sparse *s, struct bytes query, double bar, struct doc_window *w);
 uint64_t sparse_bytes(const struct sparse *s);
 
 #endif

@@ -248,8 +248,10 @@ static void numbers_part_free(struct part *part)
 
 struct part *numbers_part(struct numbers *n, const struct range *r)
 {
-    static const struct part_ops ops = {numbers_look, numbers_next, numbers_estimate,
-                                        numbers_part_free};
+    static const struct part_ops ops = {.look = numbers_look,
+                                        .next = numbers_next,
+                                        .estimate = numbers_estimate,
+                                        .free = numbers_part_free};
     struct numbers_part *q = mem_alloc(MEM_ENGINE, sizeof *q);
     q->part.ops = &ops;
     q->column = &n->column;
@@ -269,6 +271,13 @@ static void keep_up_to(const struct page *p, double bar, bool descending, uint64
     bool has_any = may_have(p, min, max);
     for (uint32_t i = 0; i < WINDOW_WORDS; i++)
         if (bits[i] != 0) bits[i] &= has_any ? in_range(p->value + i * 64u, min, max) : 0;
+}
+
+void numbers_up_to_bar(const struct numbers *n, const struct numbers_wanted *wanted, uint32_t base,
+                       uint64_t *bits)
+{
+    memset(bits, 0xff, WINDOW_WORDS * sizeof *bits);
+    keep_up_to(page_at(&n->column, base), wanted->bar, wanted->descending, bits);
 }
 
 /* The worst number of the first or the last `keep` documents that have one; NaN: there are fewer. */
@@ -400,8 +409,10 @@ static void places_part_free(struct part *part)
 
 struct part *places_part(struct places *p, double longitude, double latitude, double radius_m)
 {
-    static const struct part_ops ops = {places_look, places_next, places_estimate,
-                                        places_part_free};
+    static const struct part_ops ops = {.look = places_look,
+                                        .next = places_next,
+                                        .estimate = places_estimate,
+                                        .free = places_part_free};
     struct places_part *q = mem_alloc(MEM_ENGINE, sizeof *q);
     double degrees = radius_m / METERS_PER_DEGREE;
     *q = (struct places_part){

@@ -135,7 +135,8 @@ static void part_free(struct part *part)
 struct part *shapes_part(struct shapes *s, enum shape_relation relation, struct bytes wkt,
                          bool *too_costly, const char **error_out)
 {
-    static const struct part_ops ops = {look, next, estimate, part_free};
+    static const struct part_ops ops = {
+        .look = look, .next = next, .estimate = estimate, .free = part_free};
     struct shape *shape = shape_read(wkt, s->spherical, error_out);
     if (shape == NULL) return NULL;
     struct shapes_part *q = mem_alloc(MEM_ENGINE, sizeof *q);

@@ -1,6 +1,8 @@
 /* engines/search/field/sparse.c: sparse vectors as an inverted index: for each dimension and window, the documents that have
- * a weight there. A query adds up exact dot products, window by window. */
+ * a weight there. A query adds up exact dot products, window by window. Once it has a bar, it leaves
+ * out long lists of small weights, and looks into them only for the documents that come close. */
 #include <math.h>
+#include <stdlib.h>
 
 #include "engines/search/field/field.h"
 #include "shard/base/hash.h"
@@ -14,7 +16,8 @@ struct pair { /* as in a blob; in a list, `number` is the document's place in it
 struct list {
     uint64_t id; /* dimension and window */
     uint32_t count, cap;
-    struct pair *docs; /* in no order */
+    struct pair *docs; /* ascending */
+    float most;        /* No weight in it is further from 0. */
 };
 
 struct sparse {
@@ -81,6 +84,21 @@ static struct list *list_with_room(struct sparse *s, uint64_t id)
     return l;
 }
 
+/* Returns where the document is, or belongs. */
+static uint32_t place_in(const struct list *l, uint32_t number)
+{
+    uint32_t from = 0, to = l->count;
+    if (to == 0 || l->docs[to - 1].number < number) return to;
+    while (from < to) {
+        uint32_t middle = from + (to - from) / 2;
+        if (l->docs[middle].number < number)
+            from = middle + 1;
+        else
+            to = middle;
+    }
+    return from;
+}
+
 static void free_list(void *ctx, void *item)
 {
     struct sparse *s = ctx;
@@ -109,10 +127,14 @@ void sparse_put(struct sparse *s, uint32_t doc, struct bytes blob)
     for (size_t at = 0; at < blob.len; at += sizeof(struct pair)) {
         struct pair p = pair_at(blob, at);
         struct list *l = list_with_room(s, list_id(p.number, doc));
-        if (l->count > 0 && l->docs[l->count - 1].number == doc % WINDOW_DOCS)
-            l->docs[l->count - 1].weight += p.weight; /* the blob names the dimension twice */
-        else
-            l->docs[l->count++] = (struct pair){doc % WINDOW_DOCS, p.weight};
+        uint32_t i = place_in(l, doc % WINDOW_DOCS);
+        if (i < l->count && l->docs[i].number == doc % WINDOW_DOCS) {
+            l->docs[i].weight += p.weight; /* the blob names the dimension twice */
+        } else {
+            memmove(l->docs + i + 1, l->docs + i, (l->count++ - i) * sizeof *l->docs);
+            l->docs[i] = (struct pair){doc % WINDOW_DOCS, p.weight};
+        }
+        l->most = fmaxf(l->most, fabsf(l->docs[i].weight));
     }
 }
 
@@ -122,27 +144,123 @@ void sparse_remove(struct sparse *s, uint32_t doc, struct bytes was)
         struct table_pos pos;
         struct list *l = find_list(s, list_id(pair_at(was, at).number, doc), &pos);
         if (l == NULL) continue;
-        uint32_t i = 0;
-        while (i < l->count && l->docs[i].number != doc % WINDOW_DOCS)
-            i++;
-        if (i < l->count) l->docs[i] = l->docs[--l->count];
+        uint32_t i = place_in(l, doc % WINDOW_DOCS);
+        if (i < l->count && l->docs[i].number == doc % WINDOW_DOCS)
+            memmove(l->docs + i, l->docs + i + 1, (--l->count - i) * sizeof *l->docs);
         if (l->count > 0) continue;
         table_remove(&s->lists, &pos, hash_of);
         free_list(s, l);
     }
 }
 
-void sparse_look(const struct sparse *s, struct bytes query, struct doc_window *w)
+/* ---- Queries */
+
+#define LEFT_OUT_SHARE 0.5 /* The lists that are left out add at most this share of the bar. */
+#define LOOKUP_COST 16u    /* Finding a document in a list costs as much as adding so many. */
+#define ROUNDING 1e-9
+
+struct leg { /* A dimension of the query that has a list in this window. */
+    const struct list *list;
+    double weight, most;
+};
+
+static void add_leg(const struct leg *leg, struct doc_window *w)
 {
+    const struct pair *docs = leg->list->docs;
+    const double weight = leg->weight;
+    for (uint32_t i = 0, count = leg->list->count; i < count; i++) {
+        uint32_t doc = docs[i].number;
+        w->bits[doc / 64] |= UINT64_C(1) << doc % 64;
+        w->scores[doc] += weight * (double)docs[i].weight;
+    }
+}
+
+/* It adds in the order of the query, as add_leg() would, so that the score is the same to the bit. */
+static double score_of(const struct leg *legs, uint32_t count, uint32_t doc)
+{
+    double sum = 0;
+    for (const struct leg *leg = legs; leg < legs + count; leg++) {
+        uint32_t i = place_in(leg->list, doc);
+        if (i < leg->list->count && leg->list->docs[i].number == doc)
+            sum += leg->weight * (double)leg->list->docs[i].weight;
+    }
+    return sum;
+}
+
+/* The legs that add least for their length come first. */
+static int by_thrift(const void *a, const void *b)
+{
+    const struct leg *x = a, *y = b;
+    double left = x->most * y->list->count, right = y->most * x->list->count;
+    return (left > right) - (left < right);
+}
+
+/* Keeps the documents that score more than `need`, and returns their number. Scores become 0. */
+static uint32_t keep_above(struct doc_window *w, double need)
+{
+    uint32_t kept = 0;
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++) {
+        uint64_t above = 0;
+        for (uint64_t bits = w->bits[i]; bits != 0; bits &= bits - 1) {
+            uint32_t b = (uint32_t)__builtin_ctzll(bits);
+            above |= (uint64_t)(w->scores[i * 64 + b] > need) << b;
+            w->scores[i * 64 + b] = 0;
+        }
+        w->bits[i] = w->among != NULL ? above & w->among[i] : above;
+        kept += (uint32_t)__builtin_popcountll(w->bits[i]);
+    }
+    return kept;
+}
+
+/* Returns false, with the window still empty, if adding all legs is cheaper. */
+static bool look_pruned(const struct leg *legs, uint32_t count, double bar, struct leg *sorted,
+                        struct doc_window *w)
+{
+    double all = 0, left_out = 0;
+    uint64_t postings = 0, saved = 0;
+    uint32_t first = 0;
+    for (uint32_t i = 0; i < count; i++) {
+        all += legs[i].most;
+        postings += legs[i].list->count;
+    }
+    bar -= all * ROUNDING;
+    if (all <= bar) return true;
+    if (!(bar > 0)) return false;
+    qsort(memcpy(sorted, legs, count * sizeof *legs), count, sizeof *legs, by_thrift);
+    for (; first < count && left_out + sorted[first].most <= bar * LEFT_OUT_SHARE; first++) {
+        left_out += sorted[first].most;
+        saved += sorted[first].list->count;
+    }
+    if (saved < postings / 2) return false;
+    for (uint32_t i = first; i < count; i++)
+        add_leg(&sorted[i], w);
+    if ((uint64_t)keep_above(w, bar - left_out) * count * LOOKUP_COST > postings) {
+        memset(w->bits, 0, sizeof w->bits);
+        return false;
+    }
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+        for (uint64_t bits = w->bits[i]; bits != 0; bits &= bits - 1) {
+            uint32_t doc = i * 64 + (uint32_t)__builtin_ctzll(bits);
+            w->scores[doc] = score_of(legs, count, doc);
+        }
+    return true;
+}
+
+void sparse_look(const struct sparse *s, struct bytes query, double bar, struct doc_window *w)
+{
+    size_t pairs = query.len / sizeof(struct pair), bytes = (2 * pairs + 1) * sizeof(struct leg);
+    struct leg *legs = mem_alloc(MEM_EXEC, bytes);
+    uint32_t count = 0;
     for (size_t at = 0; at < query.len; at += sizeof(struct pair)) {
         struct pair p = pair_at(query, at);
         const struct list *l = find_list(s, list_id(p.number, w->base), NULL);
-        for (uint32_t i = 0; l != NULL && i < l->count; i++) {
-            uint32_t doc = l->docs[i].number;
-            w->bits[doc / 64] |= UINT64_C(1) << doc % 64;
-            w->scores[doc] += (double)p.weight * (double)l->docs[i].weight;
-        }
+        if (l != NULL)
+            legs[count++] = (struct leg){l, p.weight, fabs((double)p.weight) * (double)l->most};
     }
+    if (!look_pruned(legs, count, bar, legs + pairs, w))
+        for (uint32_t i = 0; i < count; i++)
+            add_leg(&legs[i], w);
+    mem_free(MEM_EXEC, legs, bytes);
 }
 
 uint64_t sparse_bytes(const struct sparse *s)

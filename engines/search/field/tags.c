@@ -3,10 +3,13 @@
 
 #include "engines/search/field/docset.h"
 #include "engines/search/field/field.h"
+#include "engines/search/field/gathered.h"
+#include "shard/base/assert.h"
 #include "shard/base/buf.h"
 #include "shard/ds/bptree.h"
 
 #define FREED_AT_ONCE 512u
+#define GATHERED_AT_ONCE 512u /* Tags and windows of their sets. */
 
 struct tag {
     struct docset docs;
@@ -16,12 +19,26 @@ struct tag {
 
 struct tags {
     struct tags_opts opts;
-    struct bptree tree;        /* all of one score, so by name */
-    uint64_t bytes;            /* of tags and their sets */
-    struct buf folded;         /* the value at hand, in lower case */
-    uint64_t changes;          /* how often a tag came or went */
-    uint64_t freed, all_freed; /* at its end: tags so far, and in all */
+    struct bptree tree;            /* all of one score, so by name */
+    uint64_t bytes;                /* of tags and their sets */
+    struct buf folded;             /* the value at hand, in lower case */
+    uint64_t changes;              /* how often a tag came or went */
+    uint64_t freed, all_freed;     /* at its end: tags so far, and in all */
+    struct tags_pattern *patterns; /* Those of running queries, which are told of each change. */
 };
+
+struct tags_pattern {
+    struct part part;
+    struct tags_pattern *next;
+    struct tags *tags;
+    enum tags_how how;
+    struct buf want, from; /* `from` is the tag with which the walk goes on. */
+    bool is_gathered;
+    struct gathered found;
+    uint64_t docs, counted_bytes;
+};
+
+static bool fits(enum tags_how how, struct bytes want, struct bytes name);
 
 static struct bytes name_of(const void *item)
 {
@@ -150,6 +167,8 @@ static void put_one(struct tags *t, uint32_t doc, struct bytes name)
     t->bytes -= tag->docs.bytes;
     docset_add(&tag->docs, doc);
     t->bytes += tag->docs.bytes;
+    for (struct tags_pattern *p = t->patterns; p != NULL; p = p->next)
+        if (fits(p->how, buf_bytes(&p->want), name)) gathered_add(&p->found, doc);
 }
 
 static void remove_one(struct tags *t, uint32_t doc, struct bytes name)
@@ -172,17 +191,18 @@ void tags_put(struct tags *t, uint32_t doc, struct bytes value)
 void tags_remove(struct tags *t, uint32_t doc, struct bytes was)
 {
     each_of(t, doc, was, remove_one);
+    for (struct tags_pattern *p = t->patterns; p != NULL; p = p->next)
+        gathered_remove(&p->found, doc);
 }
 
-void tags_each(const struct tags *t, bool (*each)(void *ctx, struct bytes tag, uint64_t docs),
+void tags_each(const struct tags *t, struct bytes from, bool (*each)(void *ctx, struct bytes tag),
                void *ctx)
 {
-    struct bptree_cursor c;
+    struct bptree_cursor c = seek(t, from);
     double score;
     void *item;
-    bptree_seek(&t->tree, 0, 1, &c);
     while (bptree_next(&c, 1, &score, &item))
-        if (!each(ctx, name_of(item), ((const struct tag *)item)->docs.docs)) return;
+        if (!each(ctx, name_of(item))) return;
 }
 
 uint64_t tags_count(const struct tags *t)
@@ -195,72 +215,66 @@ uint64_t tags_bytes(const struct tags *t)
     return sizeof *t + t->bytes + t->tree.bytes;
 }
 
-/* ---- parts of queries: the documents of one tag or of many */
+/* ---- One tag as a part of a query */
 
-struct tags_part {
+struct tag_part {
     struct part part;
     struct tags *tags;
-    enum tags_how how;
     struct buf want;
-    uint64_t changes; /* of the tags when the sets were found */
-    const struct docset **sets;
-    uint32_t count, cap;
+    uint64_t changes; /* The tags' count of changes when `docs` was found. */
+    const struct docset *docs;
 };
 
-static void find_sets(struct tags_part *p);
-
-/* Between two windows tags may have come and gone. */
-static struct tags_part *as_it_is(const struct part *part)
+static void find_docs(struct tag_part *p)
 {
-    struct tags_part *p = (struct tags_part *)(uintptr_t)part;
-    if (p->changes != p->tags->changes) find_sets(p);
-    return p;
+    static const struct docset none;
+    const struct tag *tag = find(p->tags, buf_bytes(&p->want));
+    p->docs = tag != NULL ? &tag->docs : &none;
+    p->changes = p->tags->changes;
 }
 
-static void look(struct part *part, struct doc_window *w)
+/* Between two windows the tag may have come or gone. */
+static const struct docset *docs_of(const struct part *part)
 {
-    const struct tags_part *p = as_it_is(part);
-    for (uint32_t i = 0; i < p->count; i++)
-        docset_look(p->sets[i], w);
+    struct tag_part *p = (struct tag_part *)(uintptr_t)part;
+    if (p->changes != p->tags->changes) find_docs(p);
+    return p->docs;
 }
 
-static uint32_t next(struct part *part, uint32_t base)
+static void tag_look(struct part *part, struct doc_window *w)
 {
-    const struct tags_part *p = as_it_is(part);
-    uint32_t first = NO_DOC;
-    for (uint32_t i = 0; i < p->count && first > base; i++) {
-        uint32_t one = docset_next(p->sets[i], base);
-        if (one < first) first = one;
-    }
-    return first;
+    docset_look(docs_of(part), w);
 }
 
-static uint64_t estimate(const struct part *part)
+static uint32_t tag_next(struct part *part, uint32_t base)
 {
-    const struct tags_part *p = as_it_is(part);
-    uint64_t sum = 0;
-    for (uint32_t i = 0; i < p->count; i++)
-        sum += p->sets[i]->docs;
-    return sum;
+    return docset_next(docs_of(part), base);
 }
 
-static void part_free(struct part *part)
+static uint64_t tag_estimate(const struct part *part)
 {
-    struct tags_part *p = (struct tags_part *)part;
+    return docs_of(part)->docs;
+}
+
+static void tag_free(struct part *part)
+{
+    struct tag_part *p = (struct tag_part *)part;
     buf_free(&p->want);
-    mem_free(MEM_ENGINE, p->sets, p->cap * sizeof *p->sets);
     mem_free(MEM_ENGINE, p, sizeof *p);
 }
 
-static void add_set(struct tags_part *p, const struct docset *set)
+static struct part *tag_new(struct tags *t, struct bytes tag)
 {
-    if (p->count == p->cap) {
-        uint32_t cap = p->cap == 0 ? 1 : p->cap * 2;
-        p->sets = mem_resize(MEM_ENGINE, p->sets, p->cap * sizeof *p->sets, cap * sizeof *p->sets);
-        p->cap = cap;
-    }
-    p->sets[p->count++] = set;
+    static const struct part_ops ops = {
+        .look = tag_look, .next = tag_next, .estimate = tag_estimate, .free = tag_free};
+    struct tag_part *p = mem_alloc(MEM_ENGINE, sizeof *p);
+    *p = (struct tag_part){.part.ops = &ops, .tags = t, .want.tag = MEM_ENGINE};
+    buf_add_bytes(&p->want, tag);
+    find_docs(p);
+    return &p->part;
 }
+
+/* ---- A pattern gathers the documents of all tags that fit, in slices before the first window. */
 
 /* `*` stands for any bytes, `?` for one character. Goes back to the last star only. */
 static bool is_like(struct bytes pattern, struct bytes text)
@@ -305,34 +319,97 @@ static bool fits(enum tags_how how, struct bytes want, struct bytes name)
     return false;
 }
 
-/* All of them: a pattern that many tags fit finds all that they find. */
-static void find_sets(struct tags_part *p)
+static void gather(struct tags_pattern *p, const struct docset *docs)
 {
-    bool ordered = p->how == TAGS_EXACT || p->how == TAGS_PREFIX;
-    struct bytes want = buf_bytes(&p->want);
-    struct bptree_cursor c = seek(p->tags, ordered ? want : BYTES_LIT(""));
+    for (struct docset_chunk *c = docs->chunks; c < docs->chunks + docs->count; c++)
+        docset_chunk_look(c, gathered_bits(&p->found, c->window * WINDOW_DOCS));
+    p->docs += docs->docs;
+}
+
+/* Returns true if there are more. */
+static bool gather_some(struct tags_pattern *p)
+{
+    struct bptree_cursor c = seek(p->tags, buf_bytes(&p->from));
     double score;
     void *item;
-    p->changes = p->tags->changes;
-    p->count = 0;
-    while (bptree_next(&c, 1, &score, &item)) {
-        if (fits(p->how, want, name_of(item)))
-            add_set(p, &((const struct tag *)item)->docs);
-        else if (ordered)
-            return;
-        if (p->how == TAGS_EXACT) return;
+    for (uint32_t work = 0; bptree_next(&c, 1, &score, &item); work++) {
+        const struct tag *tag = item;
+        if (work >= GATHERED_AT_ONCE) {
+            p->from.len = 0;
+            buf_add_bytes(&p->from, name_of(tag));
+            return true;
+        }
+        if (fits(p->how, buf_bytes(&p->want), name_of(tag))) {
+            gather(p, &tag->docs);
+            work += tag->docs.count;
+        } else if (p->how == TAGS_PREFIX) {
+            return false;
+        }
     }
+    return false;
+}
+
+static bool pattern_prepare(struct part *part, uint64_t *bytes)
+{
+    struct tags_pattern *p = (struct tags_pattern *)part;
+    p->is_gathered = p->is_gathered || !gather_some(p);
+    *bytes += p->found.bytes - p->counted_bytes;
+    p->counted_bytes = p->found.bytes;
+    return !p->is_gathered;
+}
+
+static void pattern_look(struct part *part, struct doc_window *w)
+{
+    const struct tags_pattern *p = (const struct tags_pattern *)part;
+    assert(p->is_gathered);
+    gathered_look(&p->found, w);
+}
+
+static uint32_t pattern_next(struct part *part, uint32_t base)
+{
+    const struct tags_pattern *p = (const struct tags_pattern *)part;
+    assert(p->is_gathered);
+    return gathered_next(&p->found, base);
+}
+
+static uint64_t pattern_estimate(const struct part *part)
+{
+    return ((const struct tags_pattern *)part)->docs;
+}
+
+/* It can look at any window, and is always up to date. */
+static void pattern_rewind(struct part *part)
+{
+    (void)part;
+}
+
+static void pattern_free(struct part *part)
+{
+    struct tags_pattern *p = (struct tags_pattern *)part, **link = &p->tags->patterns;
+    while (*link != p)
+        link = &(*link)->next;
+    *link = p->next;
+    buf_free(&p->want);
+    buf_free(&p->from);
+    gathered_free(&p->found);
+    mem_free(MEM_ENGINE, p, sizeof *p);
 }
 
 struct part *tags_part(struct tags *t, enum tags_how how, struct bytes tag)
 {
-    static const struct part_ops ops = {look, next, estimate, part_free};
-    struct tags_part *p = mem_zalloc(MEM_ENGINE, sizeof *p);
-    p->part.ops = &ops;
-    p->tags = t;
-    p->how = how;
-    buf_init(&p->want, MEM_ENGINE);
-    buf_add_bytes(&p->want, fold(t, tag));
-    find_sets(p);
+    static const struct part_ops ops = {.look = pattern_look,
+                                        .next = pattern_next,
+                                        .estimate = pattern_estimate,
+                                        .free = pattern_free,
+                                        .prepare = pattern_prepare,
+                                        .rewind = pattern_rewind};
+    tag = fold(t, tag);
+    if (how == TAGS_EXACT) return tag_new(t, tag);
+    struct tags_pattern *p = mem_alloc(MEM_ENGINE, sizeof *p);
+    *p = (struct tags_pattern){.part.ops = &ops, .next = t->patterns, .tags = t, .how = how};
+    p->want = p->from = (struct buf){.tag = MEM_ENGINE};
+    buf_add_bytes(&p->want, tag);
+    if (how == TAGS_PREFIX) buf_add_bytes(&p->from, tag);
+    t->patterns = p;
     return &p->part;
 }

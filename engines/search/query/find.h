@@ -27,7 +27,7 @@ struct find {
     struct bytes index, text;
     bool no_content, with_scores, with_sort_keys, with_payloads, verbatim, no_stop_words;
     bool has_return, in_order, has_slop, has_sparse, descending;
-    bool has_as_of, has_limit, lenient;
+    bool has_as_of, has_limit, lenient, without_count;
     int64_t as_of_ms;
     int32_t slop;
     uint32_t offset, count; /* LIMIT */
@@ -83,11 +83,17 @@ const char *match_why_late(const struct match *m);
 /* `each` is told of every document that matches, in ascending order or the nearest first. True: call again. */
 typedef void match_each(void *ctx, const struct doc *doc, double score, double distance);
 bool match_step(struct match *m, uint64_t until, match_each *each, void *ctx);
+/* Expands the patterns, which match_step() also does first. True: call again. */
+bool match_prepare(struct match *m, uint64_t until);
+/* After that, says whether one document matches as it is now, and sets the two numbers. */
+bool match_judge(struct match *m, const struct doc *doc, double *score, double *distance);
 /* For a match that was put aside: judges it again if it has changed, and updates the two numbers. */
 bool match_still_holds(struct match *m, const struct doc *doc, double *score, double *distance);
 /* From now on documents that score no more than this may be only counted, which does not touch their memory. */
 void match_skip_up_to(struct match *m, double score);
 uint64_t match_skipped(const struct match *m);
+/* Nobody needs that number, so such documents need not even be found. */
+void match_forgo_count(struct match *m);
 /* Likewise those that are not among the first `keep` by a NUMERIC field. `bar`: as in numbers_wanted, but for `ties`, which says
  * whether a document with this very number is still wanted. Not for KNN. */
 void match_want_first(struct match *m, const struct field *by, bool descending, uint32_t keep);
@@ -109,8 +115,10 @@ bool match_count(const struct index *ix, const struct query *q, struct match_cou
 /* Must it be counted, whoever wants scores? Only there is a pattern looked for in slices. */
 bool match_has_patterns(const struct node *n);
 void match_give_up(struct match_counts *c, const struct query *q);
-/* What all have said. */
-void match_join_counts(const struct bytes *parts, uint32_t count, struct buf *out);
+/* Adds up what all shards have said, in slices if it is much, and calls `then` with the sum. By then the client may have gone. */
+typedef void match_counted(struct call *c, void *arg, struct bytes counts);
+void match_join_counts(struct call *c, const struct query *q, const struct bytes *parts,
+                       uint32_t count, match_counted *then, void *arg);
 
 /* ---- what it is sorted by */
 struct sorting {
@@ -123,7 +131,25 @@ MUST_CHECK bool find_sorting(const struct find *f, const struct definition *d,
                              const struct query *q, const struct bytes *yields,
                              uint32_t yields_count, struct sorting *out, struct buf *why);
 
+/* ---- A search that judges given documents instead of finding them (find_answer.c) */
+
+struct finding;
+/* Makes *f, which is NULL at first, from `a->question`, an ASK_FIND. True: call again. Otherwise it
+ * is ready, or finding_close() will write an error. */
+bool finding_open(struct finding **f, struct engine_state *e, const struct engine_answer *a,
+                  uint64_t until);
+const struct index *finding_index(const struct finding *f); /* NULL if it has failed. */
+void finding_judge(struct finding *f, const struct doc *doc);
+/* Appends its hits to `out`, or replaces `out` with its error. Returns false after an error. */
+bool finding_close(struct finding *f, struct buf *out);
+
 /* ---- where it was sent (find_ask.c) */
+
+/* An index in one shard, when a search began and ended there. The lower half is its stamp, and the
+ * upper one counts its changes. */
+struct versions {
+    uint64_t began, ended;
+};
 
 /* Clients of another server know the distance of KNN by this name, whatever the field. */
 #define ANY_SCORE "__vec_score"
@@ -146,6 +172,9 @@ struct asking {
     struct order order;
     struct hits hits; /* those of the reply */
     struct kept_parts parts;
+    /* These two are kept only for `then`. Versions are by part, or NULL if an older node sent none. */
+    struct bytes question;
+    struct versions *versions;
     struct profile profile;
     asking_then *then;
     void *arg;

@@ -243,6 +243,7 @@ struct finding {
     struct sorting sorting;
     struct hits hits;
     uint64_t total;
+    struct versions versions;
     uint32_t yields;
     struct buf text;
     struct awaited awaited;
@@ -334,6 +335,11 @@ static bool reads_document(void *finding, const struct db_key *key, double score
     return hits_want(&f->hits, &one);
 }
 
+static uint64_t version_of(const struct index *ix)
+{
+    return ix->changes << 32 | ix->stamp;
+}
+
 static bool begin_finding(struct finding *f, struct engine_state *e, const struct engine_answer *a)
 {
     struct work *w = &f->w;
@@ -344,7 +350,8 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     struct bytes counts = read_bytes(&w->asked.rest);
     w->query.knn.k = read_u32(&w->asked.rest);
     w->query.key_prefix = read_bytes(&w->asked.rest);
-    f->mode = w->asked.rest.at < w->asked.rest.end ? *w->asked.rest.at : FIND_KEYS;
+    f->mode = w->asked.rest.at < w->asked.rest.end ? *w->asked.rest.at++ : FIND_KEYS;
+    bool is_uncounted = w->asked.rest.at < w->asked.rest.end && *w->asked.rest.at != 0;
     w->query.hidden_slots = a->hidden_slots;
     /* The views of AS_OF share no graph, and so have no seats in the plan. */
     w->query.plan = w->find.has_as_of ? NULL : a->plan;
@@ -362,8 +369,9 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     f->hits.prunes_later = keep > LONG_ITEMS;
     if (order.by == BY_NUMBER && f->sorting.field != NULL)
         match_want_first(f->match, f->sorting.field, order.descending, keep);
+    if (keep > 0 && is_uncounted) match_forgo_count(f->match);
     if (keep == 0) match_skip_up_to(f->match, INFINITY);
-    if (!plan_repeats(a->plan)) search_note_use(f->ix, w->find.dialect);
+    f->versions.began = version_of(f->ix);
     return true;
 }
 
@@ -381,6 +389,8 @@ static void write_found(void *finding)
     write_u32(f->out, match_metric(f->match));
     buf_add_byte(f->out, (uint8_t)f->sorting.order.by);
     hits_write(&f->hits, f->mode != FIND_KEYS, f->out);
+    write_u64(f->out, f->versions.began);
+    write_u64(f->out, f->versions.ended);
 }
 
 /* True: call again. */
@@ -392,6 +402,7 @@ static bool find_some(struct finding *f, bool may_pace, uint64_t until)
         return true;
     }
     if (f->mode == FIND_FIELDS) begin_showing(&f->show, &f->w, f->ix);
+    if (!f->matched) f->versions.ended = version_of(f->ix);
     f->matched = f->matched || !awaited_step(&f->awaited, f->match, until);
     if (f->mode == FIND_FIELDS) end_showing(&f->show);
     if (!f->matched) return true;
@@ -401,40 +412,52 @@ static bool find_some(struct finding *f, bool may_pace, uint64_t until)
     return false;
 }
 
-static void end_finding(struct finding *f, struct engine_answer *a)
+static void end_finding(struct finding *f, struct buf *out)
 {
     if (f->match != NULL) {
         hits_free(&f->hits);
         match_close(f->match);
     }
-    end(&f->w, a->out);
+    end(&f->w, out);
     buf_free(&f->text);
     awaited_free(&f->awaited);
     mem_free(MEM_EXEC, f, sizeof *f);
 }
 
+static struct finding *finding_new(struct engine_state *e, const struct engine_answer *a)
+{
+    struct finding *f = mem_zalloc(MEM_EXEC, sizeof *f);
+    f->e = e;
+    buf_init(&f->text, MEM_EXEC);
+    (void)begin(&f->w, a); /* or `why` */
+    return f;
+}
+
+/* Returns true while the index is not ready. After that, f->match is NULL if there was an error. */
+static bool await_index(struct finding *f, const struct engine_answer *a, uint64_t until)
+{
+    if (a->cancelled && f->w.why.len == 0) buf_addf(&f->w.why, ERR_CANCELLED);
+    if (f->w.why.len == 0) f->ix = index_to_search(f->e, &f->w, a, until);
+    if (f->ix != NULL) (void)begin_finding(f, f->e, a);
+    return f->ix == NULL && f->w.why.len == 0;
+}
+
 bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
 {
     uint64_t until = slice_until(budget_us);
+    if (a->job == NULL) a->job = finding_new(e, a);
     struct finding *f = a->job;
-    if (f == NULL) {
-        a->job = f = mem_zalloc(MEM_EXEC, sizeof *f);
-        f->e = e;
-        buf_init(&f->text, MEM_EXEC);
-        (void)begin(&f->w, a); /* or `why` */
-    }
-    if (f->ix == NULL) {
-        if (a->cancelled && f->w.why.len == 0) buf_addf(&f->w.why, ERR_CANCELLED);
-        if (f->w.why.len == 0) f->ix = index_to_search(e, &f->w, a, until);
-        if (f->ix == NULL && f->w.why.len == 0) return true;
-        if (f->ix == NULL || !begin_finding(f, e, a)) {
-            end_finding(f, a);
+    if (f->match == NULL) {
+        if (await_index(f, a, until)) return true;
+        if (f->match == NULL) {
+            end_finding(f, a->out);
             return false;
         }
+        if (!plan_repeats(a->plan)) search_note_use(f->ix, f->w.find.dialect);
     }
     /* An index that was dropped or replaced no longer follows its keys, so begin again. */
     if (unlikely(f->ix->dropped) && !f->matched && !paced_is_running(&f->paced)) {
-        end_finding(f, a);
+        end_finding(f, a->out);
         a->job = NULL;
         return true;
     }
@@ -443,8 +466,45 @@ bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budge
     if (more && (paced_is_running(&f->paced) || (!a->cancelled && !match_is_late(f->match))))
         return true;
     if (more) buf_addf(&f->w.why, "%s", a->cancelled ? ERR_CANCELLED : match_why_late(f->match));
-    end_finding(f, a);
+    end_finding(f, a->out);
     return false;
+}
+
+/* ---- Judging given documents */
+
+bool finding_open(struct finding **link, struct engine_state *e, const struct engine_answer *a,
+                  uint64_t until)
+{
+    struct finding *f = *link != NULL ? *link : (*link = finding_new(e, a));
+    if (f->match == NULL && await_index(f, a, until)) return true;
+    if (f->w.why.len > 0 || !match_prepare(f->match, until)) return false;
+    if (!a->cancelled && !match_is_late(f->match)) return true;
+    buf_addf(&f->w.why, "%s", a->cancelled ? ERR_CANCELLED : match_why_late(f->match));
+    return false;
+}
+
+const struct index *finding_index(const struct finding *f)
+{
+    return f->w.why.len == 0 ? f->ix : NULL;
+}
+
+void finding_judge(struct finding *f, const struct doc *doc)
+{
+    double score, distance;
+    if (!match_judge(f->match, doc, &score, &distance)) return;
+    if (f->mode == FIND_FIELDS) begin_showing(&f->show, &f->w, f->ix);
+    on_match(f, doc, score, distance);
+    if (f->mode == FIND_FIELDS) end_showing(&f->show);
+}
+
+bool finding_close(struct finding *f, struct buf *out)
+{
+    if (f->w.why.len == 0 && f->match != NULL && match_is_late(f->match))
+        buf_addf(&f->w.why, "%s", match_why_late(f->match));
+    bool ok = f->w.why.len == 0;
+    if (ok) hits_write(&f->hits, true, out);
+    end_finding(f, out);
+    return ok;
 }
 
 /* ---- load: names and values of the fields of some keys */

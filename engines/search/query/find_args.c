@@ -198,9 +198,9 @@ static bool read_params(struct find *f, struct args *a, struct buf *why)
 /* Without effect on what is found; accepted because clients send them. */
 static bool read_ignored(struct args *a, struct buf *why)
 {
-    /* The total is exact either way, and all shards answer or the query fails. */
-    static const char *const words[] = {"WITHCOUNT",  "WITHOUTCOUNT", "ALLSHARDS",
-                                        "SOMESHARDS", "CONSISTENT",   "INCONSISTENT"};
+    /* The total is exact by default, and all shards answer or the query fails. */
+    static const char *const words[] = {"WITHCOUNT", "ALLSHARDS", "SOMESHARDS", "CONSISTENT",
+                                        "INCONSISTENT"};
     struct bytes value;
     if (args_any_word(a, words, COUNT_OF(words))) return true;
     if (args_word(a, "FORMAT")) {
@@ -231,6 +231,7 @@ bool find_read_common(struct find *f, struct args *a, struct buf *why, bool *too
     *took = true;
     if (args_word(a, "VERBATIM")) return f->verbatim = true;
     if (args_word(a, "LENIENT")) return f->lenient = true;
+    if (args_word(a, "WITHOUTCOUNT")) return f->without_count = true;
     if (args_word(a, "SCORER")) return read_scorer(f, a, why);
     if (args_word(a, "PARAMS")) return read_params(f, a, why);
     if (args_word(a, "DIALECT"))

@@ -358,6 +358,17 @@ void asking_show_page(struct call *c, struct asking *a)
     asking_show(c, a);
 }
 
+static void read_versions(struct asking *a, struct reader *parts, uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++)
+        if (parts[i].at == parts[i].end) return;
+    a->versions = arena_alloc(&a->arena, count * sizeof *a->versions);
+    for (uint32_t i = 0; i < count; i++) {
+        a->versions[i].began = read_u64(&parts[i]);
+        a->versions[i].ended = read_u64(&parts[i]);
+    }
+}
+
 static void collect(void *asking)
 {
     struct asking *a = asking;
@@ -375,7 +386,9 @@ static void collect(void *asking)
     hits_init(&a->hits, k > 0 ? (struct order){.by = BY_DISTANCE} : a->order, k > 0 ? k : wanted);
     for (uint32_t i = 0; i < count; i++)
         hits_read(&a->hits, &r[i], i);
+    if (a->then != NULL) read_versions(a, r, count);
     hits_sort(&a->hits);
+    if (a->find.without_count && wanted > 0) a->total = a->hits.count;
     if (k > 0) { /* the nearest of all, then in the order that was asked for */
         a->total = a->hits.count;
         a->hits.order = a->order;
@@ -421,11 +434,20 @@ static void ask_find(struct call *c, struct asking *a, struct bytes counts)
     buf_add_byte(&question, a->reads_at_match && shows_fields(a) && !a->find.has_as_of
                                 ? FIND_FIELDS
                                 : FIND_STAMPS);
+    buf_add_byte(&question, a->find.without_count); /* Older nodes do not read this, and count. */
+    if (a->then != NULL) a->question = copy_bytes(buf_bytes(&question), &a->arena);
     engine_ask(c, &search_engine, buf_bytes(&question), join_find, a);
     buf_free(&question);
 }
 
 /* ---- the first: how many have the words */
+
+static void counted(struct call *c, void *asking, struct bytes counts)
+{
+    struct asking *a = asking;
+    profile_note(&a->profile, "Counting time");
+    c->conn != NULL ? ask_find(c, a, counts) : give_up(c, a);
+}
 
 static void join_count(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
@@ -435,12 +457,7 @@ static void join_count(struct call *c, void *arg, const struct bytes *parts, uin
         give_up(c, a);
         return;
     }
-    struct buf counts;
-    profile_note(&a->profile, "Counting time");
-    buf_init(&counts, MEM_EXEC);
-    match_join_counts(part, count, &counts);
-    ask_find(c, a, buf_bytes(&counts));
-    buf_free(&counts);
+    match_join_counts(c, &a->query, part, count, counted, a);
 }
 
 static void ask_count(struct call *c, struct asking *a)

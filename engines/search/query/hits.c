@@ -6,6 +6,7 @@
 #include "engines/paced/paced.h"
 #include "shard/base/assert.h"
 
+#define SORTED_AT_ONCE 1024u
 #define HAS_STAMPS (1u << 31) /* This is set in the count of hits that are written with stamps. */
 
 /* ---- order */
@@ -86,9 +87,44 @@ static void copy_texts(struct hits *h, struct hit *one)
     if (unlikely(one->fields.data != NULL)) one->fields = copy(h, one->fields);
 }
 
+struct sorted {
+    const struct hit *v;
+    const struct order *order;
+};
+
+static int compare_places(const void *a, const void *b, void *sorted)
+{
+    const struct sorted *s = sorted;
+    pace();
+    return hit_compare(&s->v[*(const uint32_t *)a], &s->v[*(const uint32_t *)b], s->order);
+}
+
+/* qsort() would move all hits to their places in one step, after its last comparison. */
+static void sort_many(struct hits *h)
+{
+    uint32_t *from = mem_alloc(MEM_EXEC, h->count * sizeof *from);
+    for (uint32_t i = 0; i < h->count; i++, pace())
+        from[i] = i;
+    qsort_r(from, h->count, sizeof *from, compare_places, &(struct sorted){h->v, &h->order});
+    for (uint32_t i = 0; i < h->count; i++, pace()) {
+        struct hit first = h->v[i];
+        uint32_t at = i;
+        for (uint32_t next; (next = from[at]) != i; at = next, pace()) {
+            h->v[at] = h->v[next];
+            from[at] = at;
+        }
+        h->v[at] = first;
+        from[at] = at;
+    }
+    mem_free(MEM_EXEC, from, h->count * sizeof *from);
+}
+
 void hits_sort(struct hits *h)
 {
-    if (h->count > 1) qsort_r(h->v, h->count, sizeof *h->v, compare, &h->order);
+    if (h->count > SORTED_AT_ONCE)
+        sort_many(h);
+    else if (h->count > 1)
+        qsort_r(h->v, h->count, sizeof *h->v, compare, &h->order);
     if (h->count > h->keep) h->count = h->keep;
 }
 

@@ -7,6 +7,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#define SPARES_MIN 8u
+#define LIMIT_AT 5u /* Where the arguments of a leg have the count of LIMIT. */
+
 void hybrid_free(struct hybrid *h)
 {
     for (uint32_t leg = 0; leg < LEGS; leg++)
@@ -50,8 +53,7 @@ static struct hit *all_hits(struct hybrid *h, uint32_t *count_out)
     return all;
 }
 
-/* Equal scores go by key, so the order does not depend on the shards. A document that
- * changed between two legs is shown in the version that the later one found. */
+/* Equal scores go by key, so the order does not depend on the shards. */
 static void fuse(struct hybrid *h, struct hits *out)
 {
     uint32_t count;
@@ -236,6 +238,29 @@ static void run_steps(struct call *c, struct hybrid *h)
 
 /* ---- the legs */
 
+struct hit hybrid_leg_hit(const struct hybrid *h, uint32_t leg, struct hit one)
+{
+    double distance = leg == DENSE && h->radius >= 0 ? one.number : one.distance;
+    if (leg != WORDS) one.score = 1 - distance;
+    one.number = one.score;
+    if (leg == DENSE) /* shown as a similarity from 0 to 1 */
+        one.number = h->legs[leg].metric == VECTOR_L2 ? 1 / (1 + distance) : 1 - distance / 2;
+    return one;
+}
+
+static void note_versions(struct hybrid *h, const struct asking *found)
+{
+    uint32_t count = found->parts.count;
+    if (h->shards == 0 && found->versions != NULL)
+        h->versions = memcpy(arena_alloc(&h->arena, count * sizeof *h->versions), found->versions,
+                             count * sizeof *h->versions);
+    else if (found->versions == NULL || count != h->shards)
+        h->versions = NULL;
+    h->shards = count;
+    for (uint32_t i = 0; h->versions != NULL && i < count; i++)
+        h->versions[i].ended = found->versions[i].ended;
+}
+
 static void end_leg(struct call *c, void *arg, const struct asking *found)
 {
     struct hybrid *h = arg;
@@ -243,16 +268,14 @@ static void end_leg(struct call *c, void *arg, const struct asking *found)
         hybrid_free(h);
         return;
     }
-    struct hits *hits = &h->legs[h->at].hits;
-    hits_init(hits, (struct order){.by = BY_SCORE}, found->hits.count);
+    struct leg *leg = &h->legs[h->at];
+    leg->metric = found->metric;
+    leg->question = copy_bytes(found->question, &h->arena);
+    note_versions(h, found);
+    hits_init(&leg->hits, (struct order){.by = BY_SCORE}, found->hits.count);
     for (uint32_t i = 0; i < found->hits.count; i++) {
-        struct hit one = found->hits.v[i];
-        double distance = h->at == DENSE && h->radius >= 0 ? one.number : one.distance;
-        if (h->at != WORDS) one.score = 1 - distance;
-        one.number = one.score;
-        if (h->at == DENSE) /* shown as a similarity from 0 to 1 */
-            one.number = found->metric == VECTOR_L2 ? 1 / (1 + distance) : 1 - distance / 2;
-        hits_add(hits, &one);
+        struct hit one = hybrid_leg_hit(h, h->at, found->hits.v[i]);
+        hits_add(&leg->hits, &one);
     }
     h->at++;
     hybrid_run(c, h);
@@ -293,8 +316,31 @@ static struct asking *new_leg(struct call *c, struct hybrid *h, const struct leg
     if (reads_at_match) argc += write_return(h, argv + argc);
     memcpy(argv + argc, params.v, params.count * sizeof *argv);
     struct asking *a = asking_new(c, argv, argc + params.count);
-    if (a != NULL) a->reads_at_match = reads_at_match;
+    if (a == NULL) return NULL;
+    a->reads_at_match = reads_at_match;
+    a->find.without_count = true;
     return a;
+}
+
+/* A repeated query takes more hits than it wants, to replace those that change meanwhile. */
+static void ask_for_spares(struct hybrid *h, struct asking *a)
+{
+    struct leg *leg = &h->legs[h->at];
+    uint32_t k = a->query.knn.k;
+    leg->asked = leg->wanted = k > 0 && k < h->window ? k : h->window;
+    if (h->repeats == 0) return;
+    uint64_t more = ((uint64_t)leg->wanted + SPARES_MIN) * (1 + h->repeats);
+    char *text = arena_alloc(&a->arena, NUM_I64_TEXT_MAX);
+    leg->asked = a->find.count = more < FIND_RESULTS_MAX ? (uint32_t)more : FIND_RESULTS_MAX;
+    a->argv[LIMIT_AT] = bytes_view(text, num_format_u64(text, leg->asked));
+    if (k > 0) a->query.knn.k = leg->asked;
+}
+
+void hybrid_finish(struct call *c, struct hybrid *h)
+{
+    for (struct leg *leg = h->legs; leg < h->legs + LEGS; leg++)
+        if (leg->hits.count > leg->wanted) leg->hits.count = leg->wanted;
+    h->steps_count > 0 ? run_steps(c, h) : show(c, h);
 }
 
 void hybrid_run_again(struct call *c, struct hybrid *h)
@@ -302,9 +348,11 @@ void hybrid_run_again(struct call *c, struct hybrid *h)
     for (uint32_t leg = 0; leg < LEGS; leg++) {
         hits_free(&h->legs[leg].hits);
         h->legs[leg].hits = (struct hits){0};
+        h->legs[leg].question = bytes_view(NULL, 0);
     }
     h->at = 0;
     h->repeats++;
+    h->shards = 0;
     hybrid_run(c, h);
 }
 
@@ -313,7 +361,7 @@ void hybrid_run(struct call *c, struct hybrid *h)
     while (h->at < LEGS && (h->legs[h->at].query.data == NULL || h->legs[h->at].weight == 0))
         h->at++;
     if (h->at == LEGS) {
-        h->steps_count > 0 ? run_steps(c, h) : show(c, h);
+        hybrid_judge(c, h);
         return;
     }
     struct asking *a = new_leg(c, h, &h->legs[h->at]);
@@ -326,6 +374,7 @@ void hybrid_run(struct call *c, struct hybrid *h)
         hybrid_free(h);
         return;
     }
+    ask_for_spares(h, a);
     a->then = end_leg;
     a->arg = h;
     asking_begin(c, a);

@@ -14,6 +14,9 @@ struct leg {
     struct bytes score_as;      /* its own score, as a field of the reply */
     double weight;              /* 0: it is not run */
     struct hits hits;           /* the best first; the higher a score, the better */
+    struct bytes question;      /* What the shards were asked. data NULL: it has not run. */
+    enum vector_metric metric;
+    uint32_t wanted, asked; /* A repeated query asks for more hits than it wants. */
 };
 
 struct hybrid {
@@ -35,6 +38,9 @@ struct hybrid {
     uint32_t
         repeats; /* How often it has been run again, because a document that it found changed. */
     uint64_t begin_ns;
+    /* By shard, from the beginning of the first leg to the end of the latest. NULL: not known. */
+    struct versions *versions;
+    uint32_t shards;
 };
 #define RANGE_DISTANCE "__d" /* what the query of a radius calls the distance */
 
@@ -42,6 +48,11 @@ void hybrid_free(struct hybrid *h);
 /* Takes it: runs the legs from h->at on, and replies. */
 void hybrid_run(struct call *c, struct hybrid *h);
 void hybrid_run_again(struct call *c, struct hybrid *h); /* The same, from the first leg. */
+void hybrid_finish(struct call *c, struct hybrid *h);    /* Fuses the legs' hits, and replies. */
+/* Returns a hit of a leg's search with the scores that the leg keeps. */
+struct hit hybrid_leg_hit(const struct hybrid *h, uint32_t leg, struct hit found);
+/* Takes it after the last leg, and makes all legs agree on each document's version (hybrid_judge.c). */
+void hybrid_judge(struct call *c, struct hybrid *h);
 /* The reply of FT.HYBRID, before and behind its `count` rows. */
 void hybrid_reply_head(struct reply *r, uint64_t total, uint32_t count);
 void hybrid_reply_tail(struct reply *r, uint64_t begin_ns);

@@ -3,7 +3,6 @@
  * change meanwhile. One that has changed since it was judged is judged again before it is reported, so a match holds for the
  * version that the caller sees. */
 #include <math.h>
-#include <stdio.h>
 #include <stdlib.h>
 
 #include "engines/search/field/docset.h"
@@ -12,8 +11,10 @@
 #include "engines/search/query/find.h"
 #include "engines/search/query/fit.h"
 #include "engines/search/query/plan.h"
+#include "engines/search/query/prune.h"
 #include "engines/search/query/word_counts.h"
 #include "engines/search/vector/blob.h"
+#include "shard/base/budget.h"
 #include "shard/types/hash.h"
 
 #define TOLD_AT_ONCE 32u /* documents between two looks at the clock */
@@ -40,7 +41,7 @@ struct path_memo {
     bool has[WINDOW_DOCS];
 };
 
-enum stage { IN_NEARS, IN_WINDOWS, IN_NEAREST, OVER };
+enum stage { IN_PATTERNS, IN_NEARS, IN_WINDOWS, IN_NEAREST, OVER };
 struct match {
     struct reading reading;
     uint64_t end_ns; /* of its time; 0: never */
@@ -74,9 +75,15 @@ struct match {
     uint32_t word;               /* of reading.found, told up to here; WINDOW_WORDS: all */
     double skip_score;           /* NaN: nobody is skipped */
     uint64_t skipped;
+    bool is_uncounted; /* Those that would be skipped need not be found. */
+    struct pruning pruning;
+    uint64_t pattern_bytes;
+    struct work_memory memory;
+    bool is_over_budget;
     const struct numbers *sorted_by; /* NULL: all are wanted */
     struct numbers_wanted wanted;
     uint64_t unwanted[WINDOW_WORDS]; /* of reading.found */
+    uint64_t pruned[WINDOW_WORDS];   /* These score too little in the version that was judged. */
 };
 
 /* ---- which field */
@@ -274,9 +281,26 @@ static bool open_node(struct match *m, struct node *n, struct buf *why)
         else
             link = &kid->next;
     }
-    if (n->kind == NODE_AND && n->kids != NULL) order_kids(m, n);
     if (n->kids == NULL && (n->kind == NODE_AND || n->kind == NODE_OR)) n->kind = NODE_NONE;
     return true;
+}
+
+/* Returns true if the time is over, or the memory. */
+static bool prepare_nodes(struct match *m, struct node *n, uint64_t until)
+{
+    for (; n != NULL; n = n->next) {
+        if (n->is_prepared) continue;
+        for (bool more = n->part != NULL && n->part->ops->prepare != NULL; more;) {
+            more = part_prepare(n->part, &m->pattern_bytes);
+            n->is_prepared = !more;
+            m->is_over_budget = !work_memory_resize(&m->memory, m->pattern_bytes);
+            if (m->is_over_budget || slice_over(until)) return true;
+        }
+        if (prepare_nodes(m, n->kids, until)) return true;
+        if (n->kind == NODE_AND) order_kids(m, n);
+        n->is_prepared = true;
+    }
+    return false;
 }
 
 static void close_node(struct node *n)
@@ -311,7 +335,8 @@ static void look_and(struct match *m, const struct node *n, struct doc_window *w
 {
     eval(m, n->kids, w);
     for (struct node *kid = n->kids->next; kid != NULL && !is_empty(w); kid = kid->next) {
-        struct doc_window one = {.base = w->base, .scores = w->scores, .among = w->bits};
+        struct doc_window one = {
+            .base = w->base, .scores = w->scores, .among = w->bits, .scored = w->scored};
         eval(m, kid, &one);
         for (uint32_t i = 0; i < WINDOW_WORDS; i++)
             w->bits[i] &= one.bits[i];
@@ -341,7 +366,8 @@ static void look_or(struct match *m, struct node *n, struct doc_window *w)
         n->most = arena_alloc(&m->arena, WINDOW_DOCS * sizeof *n->most);
     double *scores = takes_most ? memset(n->most, 0, WINDOW_DOCS * sizeof *n->most) : w->scores;
     for (struct node *kid = n->kids; kid != NULL; kid = kid->next) {
-        struct doc_window one = {.base = w->base, .scores = scores};
+        struct doc_window one = {
+            .base = w->base, .scores = scores, .among = w->among, .scored = w->scored};
         if ((kid->kind == NODE_AND || takes_most) && scores != NULL)
             eval_apart(m, kid, &one, scores);
         else
@@ -423,7 +449,8 @@ static void look_path(struct match *m, const struct node *n, struct doc_window *
 /* Sets the bits, all 0, of those that match. */
 static void eval(struct match *m, struct node *n, struct doc_window *w)
 {
-    struct doc_window one = {.base = w->base, .scores = w->scores};
+    struct doc_window one = {
+        .base = w->base, .scores = w->scores, .among = w->among, .scored = w->scored};
     switch (n->kind) {
     case NODE_ALL:
         look_all(m, w);
@@ -526,8 +553,10 @@ static void filter_keys(const struct match *m, struct doc_window *w)
         }
 }
 
-/* Sets the bits of the documents that match in a window, and fills `scores` unless it is NULL. */
-HOT_INLINE void judge_window(struct match *m, struct doc_window *w, double *scores, int64_t now_ms)
+/* Sets the bits of the documents that match in a window, and fills `scores` unless it is NULL. A sparse KNN
+ * may leave out those that score no more than `bar`. */
+HOT_INLINE void judge_window(struct match *m, struct doc_window *w, double *scores, double bar,
+                             int64_t now_ms)
 {
     w->scores = m->sparse == NULL ? scores : NULL;
     if (scores != NULL) memset(scores, 0, WINDOW_DOCS * sizeof *scores);
@@ -535,11 +564,43 @@ HOT_INLINE void judge_window(struct match *m, struct doc_window *w, double *scor
     docs_keep_alive(&m->ix->docs, w->base, now_ms, w->bits);
     if (filters_keys(m->q)) filter_keys(m, w);
     if (m->sparse != NULL && !is_empty(w)) {
-        struct doc_window shares = {.base = w->base, .scores = scores};
-        sparse_look(m->sparse, m->q->knn.blob, &shares);
+        struct doc_window shares = {.base = w->base, .scores = scores, .among = w->bits};
+        sparse_look(m->sparse, m->q->knn.blob, bar, &shares);
         for (uint32_t i = 0; i < WINDOW_WORDS; i++)
             w->bits[i] &= shares.bits[i];
     }
+}
+
+/* Sets the bits of the documents that may enter the best hits. Returns false if any may. */
+static bool find_wanted(struct match *m, uint64_t *wanted)
+{
+    uint32_t base = m->reading.base;
+    if (m->sorted_by != NULL && m->is_uncounted && !isnan(m->wanted.bar)) {
+        numbers_up_to_bar(m->sorted_by, &m->wanted, base, wanted);
+        return true;
+    }
+    if (isnan(m->skip_score) || m->sparse != NULL) return false;
+    if (m->has_scores && !isinf(m->skip_score))
+        return prune_by_score(&m->pruning, m->q->root, base, m->skip_score, wanted);
+    memset(wanted, 0, WINDOW_WORDS * sizeof *wanted);
+    return true;
+}
+
+/* As judge_window(). Documents that cannot enter the best hits get too low a score, or are left out
+ * if nobody counts them. */
+static void judge_wanted(struct match *m, struct doc_window *w, int64_t now_ms)
+{
+    struct doc_window wanted;
+    bool prunes = find_wanted(m, wanted.bits), leaves_out = prunes && m->is_uncounted;
+    if (leaves_out && is_empty(&wanted)) return;
+    w->scored = prunes && !leaves_out ? wanted.bits : NULL;
+    w->among = leaves_out ? wanted.bits : NULL;
+    judge_window(m, w, m->reading.scores, m->skip_score, now_ms);
+    for (uint32_t i = 0; leaves_out && i < WINDOW_WORDS; i++)
+        w->bits[i] &= wanted.bits[i];
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+        m->pruned[i] = prunes ? ~wanted.bits[i] : 0;
+    w->scored = w->among = NULL;
 }
 
 /* Finds the matches of the current window, without reporting any. Returns false if it has to be done
@@ -550,7 +611,7 @@ static bool find_in_window(struct match *m, int64_t now_ms)
     struct doc_window w = {.base = r->base};
     m->may_await = index_may_be_offloaded(m->ix);
     m->awaited = 0;
-    judge_window(m, &w, r->scores, now_ms);
+    judge_wanted(m, &w, now_ms);
     m->may_await = false;
     if (m->awaited > 0 && !m->too_costly) return false;
     for (struct path_memo *memo = m->memos; memo != NULL; memo = memo->next)
@@ -581,11 +642,13 @@ static double score_of(const struct match *m, const struct doc *doc, double word
 
 /* ---- Judging a changed document again */
 
-/* Parts read only forwards, so they are opened again to look at another window. */
+/* Parts read only forwards, so they begin again to look at another window. */
 static void rewind_parts(struct match *m, struct node *n)
 {
     for (; n != NULL; n = n->next) {
-        if (n->part != NULL) {
+        if (n->part != NULL && n->part->ops->rewind != NULL) {
+            n->part->ops->rewind(n->part);
+        } else if (n->part != NULL) {
             n->part->ops->free(n->part);
             n->part = NULL;
             bool opened = open_leaf(m, n, NULL);
@@ -618,8 +681,7 @@ static void measure_nears(struct match *m, const struct doc *doc)
     }
 }
 
-static COLD bool judge_again(struct match *m, const struct doc *doc, double *score,
-                             double *distance)
+COLD bool match_judge(struct match *m, const struct doc *doc, double *score, double *distance)
 {
     uint32_t at = doc->number % WINDOW_DOCS;
     uint64_t among[WINDOW_WORDS] = {0}, bit = UINT64_C(1) << at % 64;
@@ -629,7 +691,7 @@ static COLD bool judge_again(struct match *m, const struct doc *doc, double *sco
     among[at / 64] = bit;
     measure_nears(m, doc);
     rewind_parts(m, m->q->root);
-    judge_window(m, &w, scores, index_time_ms(m->host, m->ix));
+    judge_window(m, &w, scores, NAN, index_time_ms(m->host, m->ix));
     if (m->next != NO_DOC && m->stage == IN_WINDOWS) rewind_parts(m, m->q->root);
     double words = scores != NULL ? scores[at] : 0;
     if (scores != NULL) mem_free(MEM_EXEC, scores, WINDOW_DOCS * sizeof *scores);
@@ -643,7 +705,7 @@ static COLD bool judge_again(struct match *m, const struct doc *doc, double *sco
 bool match_still_holds(struct match *m, const struct doc *doc, double *score, double *distance)
 {
     return likely(!index_changed_since(m->ix, doc, m->began)) ||
-           judge_again(m, doc, score, distance);
+           match_judge(m, doc, score, distance);
 }
 
 /* Reports those of 64 documents that have changed since their window was judged, if they still
@@ -657,7 +719,7 @@ static COLD uint64_t tell_changed(struct match *m, const struct visit *v, uint32
         double score, distance;
         if (!index_changed_since(m->ix, doc, m->judged)) continue;
         bits &= ~(UINT64_C(1) << b);
-        if (judge_again(m, doc, &score, &distance)) v->each(v->ctx, doc, score, distance);
+        if (match_judge(m, doc, &score, &distance)) v->each(v->ctx, doc, score, distance);
     }
     return bits;
 }
@@ -712,7 +774,7 @@ static uint32_t tell_some(struct match *m, const struct visit *v, uint32_t at, u
 {
     const double *scores = m->reading.scores;
     uint32_t told = 0, count = (uint32_t)__builtin_popcountll(bits);
-    bits &= isinf(m->skip_score) ? 0 : ~m->unwanted[at / 64];
+    bits &= isinf(m->skip_score) ? 0 : ~(m->unwanted[at / 64] | m->pruned[at / 64]);
     if (isnan(m->skip_score)) docs_prefetch(&m->ix->docs, m->reading.base + at, bits);
     for (; bits != 0; bits &= bits - 1) {
         uint32_t i = at + (uint32_t)__builtin_ctzll(bits);
@@ -791,6 +853,11 @@ void match_want_first(struct match *m, const struct field *by, bool descending, 
 void match_set_bar(struct match *m, double bar, bool ties)
 {
     m->wanted.bar = ties ? bar : nextafter(bar, m->wanted.descending ? INFINITY : -INFINITY);
+}
+
+void match_forgo_count(struct match *m)
+{
+    m->is_uncounted = true;
 }
 
 uint64_t match_skipped(const struct match *m)
@@ -897,7 +964,7 @@ static COLD void tell_added(struct match *m, const struct visit *v, const struct
         if (doc == NULL || doc->first < m->first_end || docset_has(&told, doc->first)) continue;
         if (w.base != number - at) {
             w = (struct doc_window){.base = number - at};
-            judge_window(m, &w, scores, v->now_ms);
+            judge_window(m, &w, scores, NAN, v->now_ms);
         }
         if (!(w.bits[at / 64] >> at % 64 & 1)) continue;
         double distance = measure(m, m->knn_field, doc, m->q->knn.blob);
@@ -940,36 +1007,6 @@ static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
 }
 
 /* ---- distances with names */
-
-static void name_yields(struct node *n, struct bytes *names, uint32_t *count)
-{
-    for (; n != NULL; n = n->next) {
-        if (n->kind == NODE_NEAR && n->score_as.len > 0 && *count < YIELDS_MAX) {
-            names[(*count)++] = n->score_as;
-            n->yield = *count;
-        }
-        name_yields(n->kids, names, count);
-    }
-}
-
-uint32_t match_yield_names(struct query *q, struct arena *arena, struct bytes names[YIELDS_MAX])
-{
-    const struct knn *knn = &q->knn;
-    uint32_t count = 0;
-    if (knn->k > 0) {
-        names[0] = knn->score_as;
-        if (knn->score_as.len == 0) {
-            size_t len = knn->field.len + sizeof "___score" - 1;
-            char *name = arena_alloc(arena, len + 1);
-            (void)snprintf(name, len + 1, "__%.*s_score", (int)knn->field.len,
-                           (const char *)knn->field.data);
-            names[0] = bytes_view(name, len);
-        }
-        count = 1;
-    }
-    name_yields(q->root, names, &count);
-    return count;
-}
 
 static double distance_in(const struct near *n, uint32_t number)
 {
@@ -1056,6 +1093,7 @@ bool match_open(struct engine_host *host, struct index *ix, struct query *q, str
     m->began = ix->stamp;
     m->first_end = m->known_end = ix->docs.end;
     m->skip_score = NAN;
+    m->memory = work_memory_for(ix->def->name);
     m->is_plain = ix->def->score == 1 && ix->def->score_field.data == NULL &&
                   q->scoring != TEXT_DOCSCORE && q->scoring != TEXT_BM25STD_TANH;
     if (definition_within(ix->def, q->key_prefix)) q->key_prefix.len = 0;
@@ -1087,6 +1125,7 @@ void match_close(struct match *m)
         plan_give_filter(m->q->plan, m->ix->stores[m->knn_field].vectors, &m->filter);
     knn_filter_free(&m->filter);
     arena_free(&m->arena);
+    work_memory_release(&m->memory);
     index_end_reading(m->host, m->ix, &m->reading);
     if (m->reading.scores != NULL)
         mem_free(MEM_EXEC, m->reading.scores, WINDOW_DOCS * sizeof *m->reading.scores);
@@ -1100,11 +1139,12 @@ void match_set_timeout(struct match *m, uint32_t timeout_ms)
 
 bool match_is_late(const struct match *m)
 {
-    return m->too_costly || (m->end_ns != 0 && slice_over(m->end_ns));
+    return m->too_costly || m->is_over_budget || (m->end_ns != 0 && slice_over(m->end_ns));
 }
 
 const char *match_why_late(const struct match *m)
 {
+    if (m->is_over_budget) return ERR_BUDGET;
     if (m->path_too_costly) return JSON_PATH_TOO_COSTLY;
     return !m->too_costly
                ? ERR_LATE
@@ -1113,10 +1153,19 @@ const char *match_why_late(const struct match *m)
                  "for 4096 documents: simplify them, or narrow the query by another field";
 }
 
+bool match_prepare(struct match *m, uint64_t until)
+{
+    if (m->stage != IN_PATTERNS) return false;
+    if (m->is_over_budget || prepare_nodes(m, m->q->root, until)) return true;
+    m->stage = IN_NEARS;
+    return false;
+}
+
 bool match_step(struct match *m, uint64_t until, match_each *each, void *ctx)
 {
     struct visit v = {.each = each, .ctx = ctx, .now_ms = index_time_ms(m->host, m->ix)};
     bool dense = m->q->knn.k > 0 && m->sparse == NULL;
+    if (match_prepare(m, until)) return true;
     if (m->stage == IN_NEARS) {
         if (do_nears(m, until)) return true;
         m->stage = dense && (m->filter.only == NULL || m->has_filtered) ? IN_NEAREST : IN_WINDOWS;

@@ -56,6 +56,7 @@ struct node {
     uint32_t number;  /* WORD, NEAR: which one of its kind it is, from 0 on */
     /* The remaining fields belong to match.c, which runs the query. */
     struct part *part;
+    bool is_prepared;
     struct near *near;
     struct docset *docs;
     double *scores, *most;

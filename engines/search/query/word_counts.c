@@ -1,6 +1,15 @@
 /* Counts the documents that have the words of a query. Each shard counts its own in slices, and
- * the thread that asked adds them up, so that scores are the same on all shards. */
+ * the thread that asked adds them up, so that scores are the same on all shards. A pattern that
+ * fits very many words gets no counts, and all its words are then equally rare (ADR 150). */
 #include "engines/search/query/word_counts.h"
+
+#define RATED_WORDS_MAX 4096u
+
+static bool is_pattern(const struct node *n)
+{
+    enum text_how how = n->term.how;
+    return n->kind == NODE_WORD && how != TEXT_WORD && how != TEXT_EXACT && how != TEXT_PHRASE;
+}
 
 static uint64_t text_fields(const struct definition *d, const struct args *names)
 {
@@ -65,7 +74,8 @@ static bool count_word(const struct index *ix, const struct query *q, struct mat
     struct text_term term = query_term_of(ix->def, n);
     if (term.fields == 0) return false;
     if (!c->steps.begun) text_mark_counts(ix->text, &term, c->each[c->at]);
-    return text_count_some(ix->text, &term, c->each[c->at], &c->steps);
+    return text_count_some(ix->text, &term, c->each[c->at], &c->steps) &&
+           c->steps.terms <= RATED_WORDS_MAX;
 }
 
 bool match_count(const struct index *ix, const struct query *q, struct match_counts *c,
@@ -87,11 +97,8 @@ bool match_count(const struct index *ix, const struct query *q, struct match_cou
 
 bool match_has_patterns(const struct node *n)
 {
-    for (; n != NULL; n = n->next) {
-        enum text_how how = n->term.how;
-        bool is = how != TEXT_WORD && how != TEXT_EXACT && how != TEXT_PHRASE;
-        if ((n->kind == NODE_WORD && is) || match_has_patterns(n->kids)) return true;
-    }
+    for (; n != NULL; n = n->next)
+        if (is_pattern(n) || match_has_patterns(n->kids)) return true;
     return false;
 }
 
@@ -101,24 +108,75 @@ void match_give_up(struct match_counts *c, const struct query *q)
         buf_free(c->each[i]);
 }
 
-void match_join_counts(const struct bytes *parts, uint32_t count, struct buf *out)
+/* ---- Adding them up */
+
+struct joining {
+    struct arena arena;
+    const struct query *query;
+    struct kept_parts parts;
+    struct buf sum;
+    match_counted *then;
+    void *arg;
+};
+
+static bool has_too_many_words(struct bytes counts)
 {
+    struct bytes word;
+    uint64_t docs, words = 0;
+    for (; text_counts_next(&counts, &word, &docs); pace())
+        words += word.len > 0 && word.data[0] != 0; /* The others are marks (text/recent.c). */
+    return words > RATED_WORDS_MAX;
+}
+
+/* Takes the counts of the next word or pattern from every part. */
+static void add_next(struct reader *parts, uint32_t count, const struct node *n, struct buf *sum)
+{
+    bool is_unrated = false;
+    for (uint32_t i = 0; i < count; i++) {
+        struct bytes more = read_bytes(&parts[i]);
+        if (is_unrated) continue;
+        enum rc rc = text_counts_add(sum, more);
+        assert(rc == RC_OK);
+        is_unrated = sum->len > RATED_WORDS_MAX && n != NULL && is_pattern(n) &&
+                     has_too_many_words(buf_bytes(sum));
+        pace();
+    }
+    if (is_unrated) sum->len = 0;
+}
+
+static void add_up(void *joining)
+{
+    struct joining *j = joining;
+    struct reader *parts = arena_alloc(&j->arena, j->parts.count * sizeof *parts);
     uint64_t docs = 0, words = 0;
     uint32_t terms = 0;
-    struct buf **each = NULL;
-    struct arena arena;
-    arena_init(&arena);
-    for (uint32_t i = 0; i < count; i++) {
-        struct reader r = {parts[i].data, parts[i].data + parts[i].len};
-        docs += read_u64(&r);
-        words += read_u64(&r);
-        terms = read_u32(&r);
-        if (each == NULL) each = new_bufs(terms, &arena);
-        for (uint32_t t = 0; t < terms; t++) {
-            enum rc rc = text_counts_add(each[t], read_bytes(&r));
-            assert(rc == RC_OK);
-        }
+    for (uint32_t i = 0; i < j->parts.count; i++) {
+        parts[i] = (struct reader){j->parts.v[i].data, j->parts.v[i].data + j->parts.v[i].len};
+        docs += read_u64(&parts[i]);
+        words += read_u64(&parts[i]);
+        terms = read_u32(&parts[i]);
     }
-    write_counts(docs, words, each, terms, out);
-    arena_free(&arena);
+    struct buf **each = new_bufs(terms, &j->arena);
+    for (uint32_t t = 0; t < terms; t++)
+        add_next(parts, j->parts.count, word_at(j->query->root, t), each[t]);
+    write_counts(docs, words, each, terms, &j->sum);
+}
+
+static void added_up(struct call *c, void *joining)
+{
+    struct joining *j = joining;
+    j->then(c, j->arg, buf_bytes(&j->sum));
+    buf_free(&j->sum);
+    arena_free(&j->arena);
+    mem_free(MEM_EXEC, j, sizeof *j);
+}
+
+void match_join_counts(struct call *c, const struct query *q, const struct bytes *parts,
+                       uint32_t count, match_counted *then, void *arg)
+{
+    struct joining *j = mem_alloc(MEM_EXEC, sizeof *j);
+    *j = (struct joining){.query = q, .sum.tag = MEM_EXEC, .then = then, .arg = arg};
+    arena_init(&j->arena);
+    j->parts = keep_parts(parts, count, false, &j->arena);
+    paced_call(c, j->parts.are_long, add_up, added_up, j);
 }

@@ -66,6 +66,7 @@ bool text_count_some(struct text *t, const struct text_term *term, struct buf *o
         const struct term *p = all.terms[i];
         put_record(out, &(struct record){p->is_stem, term_text(p), p->live});
     }
+    if (steps != NULL) steps->terms += all.count;
     text__picks_free(&all);
     text__asked_free(&asked);
     return more;
@@ -124,6 +125,7 @@ static void next_record(struct counts *c)
 
 double text__idf(struct counts *c, const struct term *term)
 {
+    if (c->is_unrated) return c->scorer.weight;
     struct record own = {term->is_stem, term_text(term), 0}, now = {c->is_stem, c->text, 0};
     if (!c->has || compare_records(&now, &own) > 0) { /* from the start */
         c->rest = c->all;

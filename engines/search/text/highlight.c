@@ -25,7 +25,7 @@ static int compare_addresses(const void *a, const void *b)
 static void add_words(struct highlighter *h, const struct text_term *q)
 {
     struct asked asked = {.slots = NULL};
-    text__ask(h->text, q, BYTES_LIT(""), &asked);
+    text__ask(h->text, q, &asked);
     for (uint32_t k = 0; k < asked.count; k++) {
         for (uint32_t n = 0; n < asked.slots[k].count; n++)
             text__pick(&h->meant, asked.slots[k].terms[n]);

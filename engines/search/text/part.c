@@ -1,3 +1,5 @@
+#include <math.h>
+
 #include "engines/search/text/text_priv.h"
 
 /* ---- a leg in a window */
@@ -26,11 +28,28 @@ static uint32_t only_among(const uint64_t *among, struct run *run, uint32_t from
     return kept;
 }
 
-/* Without a branch for where a word of bits ends, which could not be predicted. */
+/* It has no branch for where a word of bits ends, which could not be predicted. A word grows in a
+ * register, because reading back what was just stored would make each document wait for the last. */
 static void add_bits(const uint32_t *at, uint32_t from, uint32_t to, uint64_t *bits)
 {
-    for (uint32_t i = from; i < to; i++)
-        bits[at[i] / 64] |= UINT64_C(1) << at[i] % 64;
+    if (from == to) return;
+    uint32_t first = at[from] / 64, last = at[to - 1] / 64, before = first;
+    if (to - from < 2 * (last - first)) {
+        for (uint32_t i = from; i < to; i++)
+            bits[at[i] / 64] |= UINT64_C(1) << at[i] % 64;
+        return;
+    }
+    UNINITIALIZED uint64_t own[WINDOW_WORDS];
+    uint64_t word = 0;
+    memset(own + first, 0, (last - first + 1) * sizeof *own);
+    for (uint32_t i = from; i < to; i++) {
+        uint32_t now = at[i] / 64;
+        word = (word & -(uint64_t)(now == before)) | UINT64_C(1) << at[i] % 64;
+        own[now] = word;
+        before = now;
+    }
+    for (uint32_t i = first; i <= last; i++)
+        bits[i] |= own[i];
 }
 
 /* Drops those without the word in one of the fields. */
@@ -47,6 +66,22 @@ static void only_fields(const struct postings *in, uint32_t block, uint64_t fiel
     run->count = kept;
 }
 
+void text__read(const struct postings *in, uint32_t block, uint64_t fields, struct run *out)
+{
+    postings_read(in, block, out);
+    if (fields != 0) only_fields(in, block, fields, out);
+}
+
+/* True if some bit is set near the documents from `first` to `last`, as far as the window has them. */
+static bool has_any(const uint64_t *bits, uint32_t base, uint32_t first, uint32_t last)
+{
+    uint64_t any = 0;
+    for (uint32_t i = first > base ? (first - base) / 64 : 0;
+         i < WINDOW_WORDS && i <= (last - base) / 64; i++)
+        any |= bits[i];
+    return any != 0;
+}
+
 static void look_at_run(const struct leg *leg, uint32_t block, uint64_t fields,
                         const struct worth *worth, const struct chunk *c, struct run *run,
                         struct doc_window *w)
@@ -57,11 +92,15 @@ static void look_at_run(const struct leg *leg, uint32_t block, uint64_t fields,
         from++;
     while (from < to && run->docs[to - 1] - w->base >= WINDOW_DOCS)
         to--;
-    for (uint32_t i = from; i < to; i++)
-        run->docs[i] -= w->base;
+    const uint32_t base = w->base;
+    for (uint32_t i = 0; i < BLOCK_DOCS; i++) /* A fixed count lets the compiler use vectors. */
+        run->docs[i] -= base;
     if (w->among != NULL) to = only_among(w->among, run, from, to);
     add_bits(run->docs, from, to, w->bits);
-    if (w->scores != NULL) add_scores(leg, worth, c, run, from, to, w->scores);
+    if (w->scores == NULL || from == to) return;
+    if (w->scored != NULL && !has_any(w->scored, 0, run->docs[from], run->docs[to - 1])) return;
+    if (w->scored != NULL) to = only_among(w->scored, run, from, to);
+    add_scores(leg, worth, c, run, from, to, w->scores);
 }
 
 void text__look(const struct text *t, struct leg *leg, uint64_t fields, const struct worth *worth,
@@ -77,8 +116,15 @@ void text__look(const struct text *t, struct leg *leg, uint64_t fields, const st
         UNINITIALIZED struct run run;
         leg->next = postings_first(in, k);
         if (leg->next > last) return;
+        if (w->among != NULL && k < in->docs / BLOCK_DOCS &&
+            !has_any(w->among, w->base, leg->next, in->blocks[k].last)) {
+            leg->next = in->blocks[k].last > last ? last + 1 : NO_DOC;
+            if (leg->next != NO_DOC) return;
+            continue;
+        }
         postings_prefetch(in, k + 1);
         postings_read(in, k, &run);
+        memset(run.docs + run.count, 0, (BLOCK_DOCS - run.count) * sizeof *run.docs);
         leg->next = NO_DOC; /* exactly, so that a rare term is not read again in each window */
         for (uint32_t i = run.count; i > 0 && run.docs[i - 1] > last; i--)
             leg->next = run.docs[i - 1];
@@ -113,7 +159,108 @@ void text__only_live(const struct text *t, struct doc_window *w)
         w->bits[i] &= c == NULL ? 0 : c->live[i];
 }
 
-/* ---- one word, or a pattern: any of its terms */
+uint32_t text__next_window(struct leg *legs, uint32_t count, uint32_t base)
+{
+    uint32_t least = NO_DOC;
+    for (uint32_t i = 0; i < count && least != base; i++) {
+        uint32_t doc = text__next(&legs[i], base);
+        if (doc < least) least = doc;
+    }
+    return least == NO_DOC ? NO_DOC : least & ~(WINDOW_DOCS - 1);
+}
+
+/* ---- Bounds of scores. BM25 is idf · scale / (1 + cost), where a document's cost is (fixed + each ·
+ * words) / tf. `each` falls as the average length rises, so a block's least cost is kept together
+ * with the average for which it was computed. */
+
+#define THIN_BLOCK_SPAN (2 * WINDOW_DOCS) /* Such a block has less than one in 64 documents. */
+
+/* It rounds towards 0. */
+static uint16_t upper_half(double value)
+{
+    float single = (float)(value / 1.000001);
+    uint32_t bits;
+    memcpy(&bits, &single, sizeof bits);
+    return (uint16_t)(bits >> 16);
+}
+
+static double from_upper_half(uint16_t half)
+{
+    uint32_t bits = (uint32_t)half << 16;
+    float single;
+    memcpy(&single, &bits, sizeof single);
+    return single;
+}
+
+void text__rate_block(const struct text *t, struct postings *in)
+{
+    uint32_t block = in->docs / BLOCK_DOCS - 1;
+    struct block *b = &in->blocks[block];
+    UNINITIALIZED struct run run;
+    if (t->words_total == 0) return;
+    b->average = upper_half((double)t->words_total / (double)t->docs);
+    double fixed = t->k1 * (1 - t->b), each = t->k1 * t->b / from_upper_half(b->average);
+    double least = 1e30;
+    postings_read(in, block, &run);
+    for (uint32_t i = 0; i < BLOCK_DOCS; i++) {
+        const struct chunk *c = text__chunk(t, run.docs[i]);
+        if (c == NULL) continue;
+        double cost = fixed + each * c->words[run.docs[i] % WINDOW_DOCS];
+        if (cost < least * run.tfs[i]) least = cost / run.tfs[i];
+    }
+    b->cost = upper_half(least);
+}
+
+static void bound_by_cost(const struct leg *leg, const struct worth *worth, const struct block *b,
+                          uint32_t base, double *most)
+{
+    double drift = from_upper_half(b->average) / worth->average;
+    double score =
+        leg->idf * worth->scale / (1 + from_upper_half(b->cost) * (drift < 1 ? drift : 1));
+    for (uint32_t i = b->first > base ? (b->first - base) / 64 : 0;
+         i < WINDOW_WORDS && i <= (b->last - base) / 64; i++)
+        if (score > most[i]) most[i] = score;
+}
+
+/* One bound for a thin block would raise that of many documents which lack the word. */
+static void bound_by_reading(const struct leg *leg, const struct worth *worth,
+                             const struct chunk *c, uint32_t block, uint32_t base, double *most)
+{
+    UNINITIALIZED struct run run;
+    postings_read(&leg->term->in, block, &run);
+    for (uint32_t i = 0; i < run.count; i++) {
+        uint32_t at = run.docs[i] - base;
+        if (at >= WINDOW_DOCS) continue;
+        double score = worth_of(worth, leg->idf, run.tfs[i], c->words[at]);
+        if (score > most[at / 64]) most[at / 64] = score;
+    }
+}
+
+void text__bound(const struct text *t, struct leg *leg, const struct worth *worth, uint32_t base,
+                 double *most)
+{
+    const struct postings *in = &leg->term->in;
+    const struct chunk *c = text__chunk(t, base);
+    uint32_t last = base + (WINDOW_DOCS - 1), full = in->docs / BLOCK_DOCS;
+    if (c == NULL || text__next(leg, base) > last) return;
+    if (worth->average == 0 || !(leg->idf >= 0)) { /* Only BM25 has bounds. */
+        for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+            most[i] = INFINITY;
+        return;
+    }
+    double own[WINDOW_WORDS] = {0};
+    for (uint32_t k = postings_seek(in, leg->block, base);
+         k < postings_blocks(in) && postings_first(in, k) <= last; k++) {
+        if (k < full && in->blocks[k].last - in->blocks[k].first < THIN_BLOCK_SPAN)
+            bound_by_cost(leg, worth, &in->blocks[k], base, own);
+        else
+            bound_by_reading(leg, worth, c, k, base, own);
+    }
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+        most[i] += own[i];
+}
+
+/* ---- One word: any of its terms */
 
 struct any {
     struct part part;
@@ -135,12 +282,14 @@ static void any_look(struct part *p, struct doc_window *w)
 static uint32_t any_next(struct part *p, uint32_t base)
 {
     struct any *a = container_of(p, struct any, part);
-    uint32_t least = NO_DOC;
-    for (uint32_t i = 0; i < a->count && least != base; i++) {
-        uint32_t doc = text__next(&a->legs[i], base);
-        if (doc < least) least = doc;
-    }
-    return least == NO_DOC ? NO_DOC : least & ~(WINDOW_DOCS - 1);
+    return text__next_window(a->legs, a->count, base);
+}
+
+static void any_bound(struct part *p, uint32_t base, double *most)
+{
+    struct any *a = container_of(p, struct any, part);
+    for (uint32_t i = 0; i < a->count; i++)
+        text__bound(a->text, &a->legs[i], &a->worth, base, most);
 }
 
 static uint64_t any_estimate(const struct part *p)
@@ -163,7 +312,11 @@ static void any_free(struct part *p)
 static struct part *any_new(struct text *t, const struct picks *picks, uint64_t fields,
                             struct counts *counts, const struct worth *worth)
 {
-    static const struct part_ops ops = {any_look, any_next, any_estimate, any_free};
+    static const struct part_ops ops = {.look = any_look,
+                                        .next = any_next,
+                                        .estimate = any_estimate,
+                                        .free = any_free,
+                                        .bound = any_bound};
     struct any *a = mem_alloc(MEM_ENGINE, sizeof *a + picks->count * sizeof a->legs[0]);
     *a = (struct any){{&ops}, t, fields, *worth, picks->count};
     for (uint32_t i = 0; i < picks->count; i++)
@@ -204,7 +357,8 @@ static struct worth worth_by(const struct text *t, const struct text_scorer *sco
     return (struct worth){.scale = t->k1 + 1,
                           .own = 1,
                           .fixed = t->k1 * (1 - t->b),
-                          .each = average > 0 ? t->k1 * t->b / average : 0};
+                          .each = average > 0 ? t->k1 * t->b / average : 0,
+                          .average = average};
 }
 
 struct part *text_part(struct text *t, const struct text_term *term, struct bytes counts,
@@ -218,7 +372,9 @@ struct part *text_part(struct text *t, const struct text_term *term, struct byte
     struct text_term q = *term;
     q.fields = (q.fields & all) == all ? 0 : q.fields;
     struct asked asked = {.slots = NULL};
-    if ((term->fields & all) != 0) text__ask(t, &q, counts, &asked);
+    bool has_fields = (term->fields & all) != 0;
+    if (has_fields && text__is_pattern(q.how)) return text__expansion(t, &q, &rare, &worth);
+    if (has_fields) text__ask(t, &q, &asked);
     struct part *p;
     if (asked.count > 1) {
         p = text__phrase(t, &q, &asked, &rare, &worth);

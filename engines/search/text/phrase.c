@@ -179,7 +179,7 @@ static void phrase_look(struct part *part, struct doc_window *w)
 {
     struct phrase *p = container_of(part, struct phrase, part);
     for (uint32_t k = 0; k < p->count; k++) {
-        struct doc_window one = {.base = w->base};
+        struct doc_window one = {.base = w->base, .among = k == 0 ? w->among : w->bits};
         for (uint32_t i = 0; i < p->slots[k].count; i++) {
             struct reader *r = &p->slots[k].readers[i];
             if (r->placed) text__look(p->text, &r->leg, r->fields, NULL, &one);
@@ -193,11 +193,19 @@ static void phrase_look(struct part *part, struct doc_window *w)
             uint32_t at = i * 64 + (uint32_t)__builtin_ctzll(left);
             if (!fits(p, w->base + at)) {
                 w->bits[i] &= ~(left & -left);
-            } else if (w->scores != NULL) {
+            } else if (w->scores != NULL && (w->scored == NULL || (w->scored[i] & left & -left))) {
                 w->scores[at] += score(p, w->base + at);
             }
         }
     }
+}
+
+static void phrase_bound(struct part *part, uint32_t base, double *most)
+{
+    struct phrase *p = container_of(part, struct phrase, part);
+    for (struct slot *s = p->slots; s < p->slots + p->count; s++)
+        for (struct reader *r = s->readers; r < s->readers + s->count; r++)
+            if (r->scored) text__bound(p->text, &r->leg, &p->worth, base, most);
 }
 
 static uint32_t slot_next(struct slot *s, uint32_t base)
@@ -302,7 +310,11 @@ static void slot_open(struct slot *s, const struct text *t, const struct picks *
 struct part *text__phrase(struct text *t, const struct text_term *q, const struct asked *asked,
                           struct counts *counts, const struct worth *worth)
 {
-    static const struct part_ops ops = {phrase_look, phrase_next, phrase_estimate, phrase_free};
+    static const struct part_ops ops = {.look = phrase_look,
+                                        .next = phrase_next,
+                                        .estimate = phrase_estimate,
+                                        .free = phrase_free,
+                                        .bound = phrase_bound};
     struct phrase *p = mem_zalloc(MEM_ENGINE, sizeof *p + asked->count * sizeof p->slots[0]);
     bool phrase = q->how == TEXT_PHRASE; /* else one word that is written as several */
     *p = (struct phrase){{&ops},      t, *worth, phrase ? q->slop : 0, !phrase || q->in_order,

@@ -229,7 +229,7 @@ static struct picks *new_slot(struct asked *a)
     return &a->slots[a->count++];
 }
 
-static void ask_words(struct text *t, const struct text_term *q, struct asked *out)
+void text__ask(struct text *t, const struct text_term *q, struct asked *out)
 {
     UNINITIALIZED struct words words;
     struct word word;
@@ -252,39 +252,13 @@ static void ask_words(struct text *t, const struct text_term *q, struct asked *o
     }
 }
 
-/* A pattern has been looked for when it was counted: what it means is among the counts. */
-static void pick_counted(const struct text *t, struct bytes counts, struct picks *out)
-{
-    struct bytes word;
-    uint64_t docs;
-    while (text_counts_next(&counts, &word, &docs))
-        text__pick(out, text__find_word(t, word));
-}
-
-void text__ask(struct text *t, const struct text_term *q, struct bytes counts, struct asked *out)
-{
-    if (!text__is_pattern(q->how)) {
-        ask_words(t, q, out);
-        return;
-    }
-    struct picks *slot = new_slot(out);
-    if (counts.len == 0 || !text__pick_recent(t, q, counts, slot)) {
-        uint8_t folded[WORD_BYTES_MAX];
-        (void)pick_pattern(t, q, fold_pattern(q, folded), NULL, slot);
-        return;
-    }
-    bool has_recent = slot->count > 0;
-    pick_counted(t, counts, slot);
-    if (has_recent) text__picks_sort(slot);
-}
-
 bool text__ask_some(struct text *t, const struct text_term *q, struct text_steps *steps,
                     struct asked *out)
 {
     uint8_t folded[WORD_BYTES_MAX];
     if (text__is_pattern(q->how))
         return pick_pattern(t, q, fold_pattern(q, folded), steps, new_slot(out));
-    ask_words(t, q, out);
+    text__ask(t, q, out);
     return false;
 }
 

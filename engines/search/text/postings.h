@@ -14,6 +14,9 @@ struct block {
     uint32_t first, last; /* documents */
     uint32_t places_len;
     uint8_t doc_bytes, tf_bytes, fields_bytes;
+    /* For bounds of scores (part.c): the least BM25 cost of its documents if they had `average`
+     * words on average. Both are the upper halves of floats. A cost of 0 says nothing. */
+    uint16_t cost, average;
 };
 /* The last up to BLOCK_DOCS − 1 documents are records in `tail`, so that adding one touches one place in memory. */
 struct postings {

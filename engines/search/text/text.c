@@ -265,6 +265,12 @@ static struct bytes places_of(const struct open_doc *o, const struct entry *e, s
     return buf_bytes(out);
 }
 
+static void add_posting(struct text *t, struct postings *in, const struct posting *new)
+{
+    postings_add(in, new, &t->bytes);
+    if (in->docs % BLOCK_DOCS == 0) text__rate_block(t, in);
+}
+
 /* Scores compute with 31 bits. */
 static uint32_t countable(uint64_t n)
 {
@@ -283,19 +289,23 @@ void text__close(struct text *t)
     c->count++;
     t->docs++;
     t->words_total += c->words[i];
+    t->end = o->doc + 1;
+    for (const struct entry *e = o->entries; e < o->entries + o->entries_count; e++)
+        if (e->tf > c->most[i]) c->most[i] = e->tf < UINT16_MAX ? (uint16_t)e->tf : UINT16_MAX;
     struct buf places;
     buf_init(&places, MEM_ENGINE);
     for (uint32_t k = 0; k < o->entries_count; k++) {
         const struct entry *e = &o->entries[k];
-        if (e->tf > c->most[i]) c->most[i] = e->tf < UINT16_MAX ? (uint16_t)e->tf : UINT16_MAX;
         struct posting new = {.doc = o->doc, .tf = countable(e->tf), .fields = e->fields};
         if (e->first != 0) new.places = places_of(o, e, &places);
-        postings_add(&e->term->in, &new, &t->bytes);
+        add_posting(t, &e->term->in, &new);
         if (unlikely(t->recent != NULL) && e->term->live == 0 && !e->term->is_stem)
             text__note_new_word(t->recent, term_text(e->term));
         t->terms += e->term->live++ == 0;
         t->records++;
         e->term->entry = 0;
+        if (unlikely(t->expansions != NULL) && !e->term->is_stem)
+            text__tell_expansions(t, e->term, &new);
     }
     buf_free(&places);
     o->doc = NO_DOC;
@@ -368,7 +378,7 @@ static bool clean_block(struct text *t)
     for (uint32_t i = 0; i < run.count; i++) {
         struct posting p = {.doc = run.docs[i], .tf = run.tfs[i], .fields = fields[i]};
         p.places = postings_places(in, block, places[i]);
-        if (text__live(t, p.doc)) postings_add(&t->fresh, &p, &t->bytes);
+        if (text__live(t, p.doc)) add_posting(t, &t->fresh, &p);
     }
     return t->cleaned_blocks == postings_blocks(in);
 }

@@ -81,6 +81,7 @@ void text_count(struct text *t, const struct text_term *term, struct buf *out);
 struct text_steps {
     bool begun;
     uint8_t len, from[256];
+    uint32_t terms; /* So many have been counted. */
 };
 bool text_count_some(struct text *t, const struct text_term *term, struct buf *out,
                      struct text_steps *steps);
@@ -108,7 +109,8 @@ struct text_scorer {
 void text_mark_counts(struct text *t, const struct text_term *term, struct buf *out);
 /* Documents that have text, and how many words as their fields weigh. */
 void text_totals(const struct text *t, uint64_t *docs_out, uint64_t *words_out);
-/* Free it soon: what it reads is not cleared away meanwhile. Documents may come and go between two windows. */
+/* Free it soon: what it reads is not cleared away meanwhile. Documents may come and go between two windows. The text of the term
+ * and the counts are borrowed. The words of a pattern without counts are all equally rare. */
 struct part *text_part(struct text *t, const struct text_term *term, struct bytes counts,
                        const struct text_scorer *scorer);
 

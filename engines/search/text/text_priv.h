@@ -79,7 +79,9 @@ struct text {
     uint64_t terms, records; /* text_sizes(), without the open document */
     bool no_offsets;
     double k1, b;
-    struct recent_words *recent; /* NULL until a pattern is counted. */
+    struct recent_words *recent;  /* NULL until a pattern is counted. */
+    struct expansion *expansions; /* The patterns of running queries. */
+    uint32_t end;                 /* All complete documents have lower numbers. */
 };
 
 /* ---- terms.c */
@@ -112,8 +114,7 @@ struct asked {
     struct picks *slots;
     uint32_t count, cap;
 };
-/* counts: of this question, or empty. */
-void text__ask(struct text *t, const struct text_term *q, struct bytes counts, struct asked *out);
+void text__ask(struct text *t, const struct text_term *q, struct asked *out); /* Not a pattern. */
 /* Those of the next step; true: there are more. */
 bool text__ask_some(struct text *t, const struct text_term *q, struct text_steps *steps,
                     struct asked *out);
@@ -141,6 +142,7 @@ struct counts {
     struct bytes text; /* of the record before `rest` */
     uint64_t live;
     bool has, is_stem;
+    bool is_unrated; /* All terms are equally rare. */
 };
 void text__counts_put(struct buf *out, struct bytes word, uint64_t docs);
 void text__counts_open(struct counts *c, struct bytes all, const struct text_scorer *scorer);
@@ -169,7 +171,8 @@ struct leg {
  * words / average)). */
 struct worth {
     double scale, own, fixed, each;
-    bool by_most; /* not words: the most frequent term */
+    bool by_most;   /* not words: the most frequent term */
+    double average; /* The words of a document, if this is BM25. Otherwise it is 0. */
 };
 static inline double worth_of(const struct worth *s, double idf, double tf, double words)
 {
@@ -182,10 +185,25 @@ static inline uint32_t worth_words(const struct worth *s, const struct chunk *c,
 /* Adds the documents of the leg to the window, those with the word in one of the fields; 0: in any. */
 void text__look(const struct text *t, struct leg *leg, uint64_t fields, const struct worth *worth,
                 struct doc_window *w);
+/* As part_ops.bound. */
+void text__bound(const struct text *t, struct leg *leg, const struct worth *worth, uint32_t base,
+                 double *most);
+/* Notes the cost of the last full block of `in`. */
+void text__rate_block(const struct text *t, struct postings *in);
+/* Reads the documents of a block that have the word in one of the fields. 0 means any field. */
+void text__read(const struct postings *in, uint32_t block, uint64_t fields, struct run *out);
 void text__only_live(const struct text *t, struct doc_window *w);
 /* The first document at or behind base that the leg may have. */
 uint32_t text__next(struct leg *leg, uint32_t base);
-struct leg text__leg(struct counts *counts, struct term *term); /* pins it */
+uint32_t text__next_window(struct leg *legs, uint32_t count, uint32_t base); /* As part_ops.next. */
+struct leg text__leg(struct counts *counts, struct term *term);              /* pins it */
+
+/* ---- expansion.c */
+
+struct part *text__expansion(struct text *t, const struct text_term *q, const struct counts *counts,
+                             const struct worth *worth);
+/* The posting has been added to the word, and counted. */
+void text__tell_expansions(struct text *t, struct term *word, const struct posting *new);
 
 /* ---- phrase.c */
 

@@ -22,6 +22,8 @@ enum { DOCS = 3 * WINDOW_DOCS + 100, ROUNDS = 30, CHANGES = 2000 };
 static void take(struct part *p, bool *found)
 {
     memset(found, 0, DOCS * sizeof *found);
+    for (uint64_t bytes = 0; part_prepare(p, &bytes);)
+        continue;
     for (uint32_t base = p->ops->next(p, 0); base != NO_DOC;
          base = p->ops->next(p, base + WINDOW_DOCS)) {
         struct doc_window w = {.base = base};
@@ -212,6 +214,8 @@ static void test_tags_that_change_under_a_query(void **state)
     tags_put(t, WINDOW_DOCS, BYTES_LIT("ab"));
     struct part *p = tags_part(t, TAGS_PREFIX, BYTES_LIT("a"));
     struct doc_window w = {0};
+    uint64_t bytes = 0;
+    assert_false(part_prepare(p, &bytes));
     p->ops->look(p, &w);
     assert_int_equal(w.bits[0], 2);
     tags_remove(t, WINDOW_DOCS, BYTES_LIT("ab")); /* the tag goes with its last document */

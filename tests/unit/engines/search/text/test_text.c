@@ -334,10 +334,17 @@ static void compare(struct world *w, const struct text_term *q)
     static double scores[WINDOW_DOCS];
     for (uint32_t s = 0; s < w->shards_count; s++) {
         struct part *p = text_part(w->shards[s], q, buf_bytes(&counts), &scorer);
+        for (uint64_t bytes = 0; part_prepare(p, &bytes);)
+            continue;
         for (uint32_t base = 0; (base = p->ops->next(p, base)) != NO_DOC; base += WINDOW_DOCS) {
             struct doc_window window = {.base = base, .scores = scores};
             memset(scores, 0, sizeof scores);
+            double most[WINDOW_WORDS] = {0};
+            p->ops->bound(p, base, most);
             p->ops->look(p, &window);
+            for (uint32_t at = 0; at < WINDOW_DOCS; at++)
+                if (window.bits[at / 64] >> at % 64 & 1)
+                    assert_true(scores[at] <= most[at / 64] * (1 + 1e-9));
             for (uint32_t i = 0; i < w->count; i++) {
                 const struct document *d = &w->docs[i];
                 if (d->shard != s || d->number - base >= WINDOW_DOCS) continue;

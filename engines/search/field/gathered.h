@@ -1,0 +1,26 @@
+/* The documents that a wide pattern has found, with their scores, on the thread of their shard.
+ *
+ * Looking at a million words or tags for every window would cost their number times the number of
+ * windows. So a wide pattern reads each of them once, in slices, and keeps the union here. */
+#ifndef MOON_SEARCH_GATHERED_H
+#define MOON_SEARCH_GATHERED_H
+
+#include "engines/search/window.h"
+
+struct gathered { /* It is empty when zeroed. */
+    struct gathered_window **windows;
+    uint32_t cap;
+    uint64_t bytes;
+};
+
+void gathered_free(struct gathered *g);
+/* Returns the bits of the window of a document, for the caller to change. */
+uint64_t *gathered_bits(struct gathered *g, uint32_t doc);
+void gathered_add(struct gathered *g, uint32_t doc);
+void gathered_add_score(struct gathered *g, uint32_t doc, double score); /* Scores add up. */
+void gathered_remove(struct gathered *g, uint32_t doc);                  /* Its score stays. */
+void gathered_prefetch(const struct gathered *g, uint32_t doc);          /* For adding a score. */
+void gathered_look(const struct gathered *g, struct doc_window *w);
+uint32_t gathered_next(const struct gathered *g, uint32_t base); /* As part_ops.next. */
+
+#endif

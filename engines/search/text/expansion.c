@@ -1,0 +1,235 @@
+/* A pattern as a part of a query, on the thread of its shard.
+ *
+ * A narrow pattern reads its words window by window, as any word does. A wide one walks the lexicon
+ * in slices before the first window, and gathers the documents of each word that fits. The text
+ * tells both kinds of the documents that come meanwhile, so they never look for their words again. */
+#include <math.h>
+
+#include "engines/search/field/gathered.h"
+#include "engines/search/text/text_priv.h"
+
+#define NARROW_WORDS 128u
+#define BLOCKS_AT_ONCE 16u
+
+enum stage { UNOPENED, NARROW, GATHERING, GATHERED };
+
+struct expansion {
+    struct part part;
+    struct expansion *next; /* In the list of its text, unless it is UNOPENED. */
+    struct text *text;
+    struct text_term term;
+    struct pattern pattern;
+    struct worth worth;
+    struct counts counts;
+    enum stage stage;
+    /* All words of a narrow pattern. A wide one has those here that it has still to gather. */
+    struct leg *legs;
+    uint32_t count, cap;
+    struct text_steps steps;
+    bool has_more_words;
+    uint32_t end; /* Documents from this one on are added to `found` when they are put. */
+    struct gathered found;
+    uint64_t postings, counted_bytes;
+};
+
+static void add_leg(struct expansion *x, struct term *term)
+{
+    if (x->count == x->cap) {
+        uint32_t cap = x->cap == 0 ? 8 : x->cap * 2;
+        x->legs = mem_resize(MEM_EXEC, x->legs, x->cap * sizeof *x->legs, cap * sizeof *x->legs);
+        x->cap = cap;
+    }
+    x->legs[x->count++] = text__leg(&x->counts, term);
+    x->postings += term->live;
+}
+
+/* ---- Gathering */
+
+static void gather(struct expansion *x, uint32_t doc, uint32_t tf, double idf)
+{
+    if (x->counts.scorer.docs == 0) { /* Nobody asks for scores. */
+        gathered_add(&x->found, doc);
+        return;
+    }
+    uint32_t words = worth_words(&x->worth, text__chunk(x->text, doc), doc % WINDOW_DOCS);
+    gathered_add_score(&x->found, doc, worth_of(&x->worth, idf, tf, words));
+}
+
+/* Gathers the next block of a word. Returns false if that was its last. */
+static bool gather_block(struct expansion *x, struct leg *leg)
+{
+    const struct postings *in = &leg->term->in;
+    UNINITIALIZED struct run run;
+    text__read(in, leg->block++, x->term.fields, &run);
+    for (uint32_t i = 0; i < run.count && x->counts.scorer.docs > 0; i++) {
+        const struct chunk *c = text__chunk(x->text, run.docs[i]);
+        if (c != NULL) __builtin_prefetch(&c->words[run.docs[i] % WINDOW_DOCS]);
+        gathered_prefetch(&x->found, run.docs[i]);
+    }
+    for (uint32_t i = 0; i < run.count && run.docs[i] < x->end; i++)
+        if (text__live(x->text, run.docs[i])) gather(x, run.docs[i], run.tfs[i], leg->idf);
+    return leg->block < postings_blocks(in);
+}
+
+static void take_next_words(struct expansion *x)
+{
+    struct asked asked = {.slots = NULL};
+    x->has_more_words = text__ask_some(x->text, &x->term, &x->steps, &asked);
+    const struct picks *picks = &asked.slots[0];
+    for (uint32_t i = 0; i < picks->count; i++)
+        add_leg(x, picks->terms[i]);
+    text__asked_free(&asked);
+    /* They are taken from the end, and a document's scores must add up in the order of the words. */
+    for (uint32_t i = 0; i < x->count / 2; i++) {
+        struct leg first = x->legs[i];
+        x->legs[i] = x->legs[x->count - 1 - i];
+        x->legs[x->count - 1 - i] = first;
+    }
+}
+
+static void gather_some(struct expansion *x)
+{
+    if (x->count == 0) take_next_words(x);
+    for (uint32_t i = 0; i < BLOCKS_AT_ONCE && x->count > 0; i++)
+        if (!gather_block(x, &x->legs[x->count - 1])) x->legs[--x->count].term->pins--;
+    if (x->count == 0 && !x->has_more_words) x->stage = GATHERED;
+}
+
+/* ---- Opening */
+
+/* Picks the words that were counted and those that have come since. Returns false if they are not
+ * known, or too many. */
+static bool pick_narrow(const struct expansion *x, struct picks *out)
+{
+    struct bytes counts = x->counts.all, word;
+    uint64_t docs;
+    if (counts.len == 0 || !text__pick_recent(x->text, &x->term, counts, out)) return false;
+    bool has_recent = out->count > 0;
+    while (out->count <= NARROW_WORDS && text_counts_next(&counts, &word, &docs))
+        text__pick(out, text__find_word(x->text, word));
+    if (out->count > NARROW_WORDS) return false;
+    if (has_recent) text__picks_sort(out);
+    return true;
+}
+
+static void open_expansion(struct expansion *x)
+{
+    struct text *t = x->text;
+    struct picks picks = {.terms = NULL};
+    text__close(t);
+    x->stage = pick_narrow(x, &picks) ? NARROW : GATHERING;
+    for (uint32_t i = 0; x->stage == NARROW && i < picks.count; i++)
+        add_leg(x, picks.terms[i]);
+    text__picks_free(&picks);
+    x->end = t->end;
+    x->next = t->expansions;
+    t->expansions = x;
+}
+
+static bool prepare(struct part *p, uint64_t *bytes)
+{
+    struct expansion *x = container_of(p, struct expansion, part);
+    if (x->stage == UNOPENED) open_expansion(x);
+    if (x->stage == GATHERING) gather_some(x);
+    *bytes += x->found.bytes - x->counted_bytes;
+    x->counted_bytes = x->found.bytes;
+    return x->stage == GATHERING;
+}
+
+/* ---- Documents that come meanwhile */
+
+static bool has_leg(const struct expansion *x, const struct term *term)
+{
+    for (uint32_t i = 0; term->pins > 0 && i < x->count; i++)
+        if (x->legs[i].term == term) return true;
+    return false;
+}
+
+void text__tell_expansions(struct text *t, struct term *word, const struct posting *new)
+{
+    for (struct expansion *x = t->expansions; x != NULL; x = x->next) {
+        if (x->stage == NARROW && word->live > 1) continue;
+        if (!text__pattern_fits(&x->pattern, term_text(word))) continue;
+        if (x->stage == NARROW) {
+            if (!has_leg(x, word)) add_leg(x, word);
+        } else if (x->term.fields == 0 || (x->term.fields & new->fields) != 0) {
+            struct counts counts = x->counts; /* The walk keeps its own place among them. */
+            gather(x, new->doc, new->tf, text__idf(&counts, word));
+        }
+    }
+}
+
+/* ---- Windows */
+
+static void look(struct part *p, struct doc_window *w)
+{
+    struct expansion *x = container_of(p, struct expansion, part);
+    assert(x->stage == NARROW || x->stage == GATHERED);
+    gathered_look(&x->found, w);
+    for (uint32_t i = 0; i < x->count; i++)
+        text__look(x->text, &x->legs[i], x->term.fields, &x->worth, w);
+    text__only_live(x->text, w);
+}
+
+static uint32_t next(struct part *p, uint32_t base)
+{
+    struct expansion *x = container_of(p, struct expansion, part);
+    assert(x->stage == NARROW || x->stage == GATHERED);
+    return x->stage == NARROW ? text__next_window(x->legs, x->count, base)
+                              : gathered_next(&x->found, base);
+}
+
+/* What is gathered has been scored already, so a bound would save nothing. */
+static void bound(struct part *p, uint32_t base, double *most)
+{
+    struct expansion *x = container_of(p, struct expansion, part);
+    for (uint32_t i = 0; x->stage == GATHERED && i < WINDOW_WORDS; i++)
+        most[i] = INFINITY;
+    for (uint32_t i = 0; i < x->count; i++)
+        text__bound(x->text, &x->legs[i], &x->worth, base, most);
+}
+
+static void rewind_legs(struct part *p)
+{
+    struct expansion *x = container_of(p, struct expansion, part);
+    text__close(x->text);
+    for (uint32_t i = 0; i < x->count; i++)
+        x->legs[i].block = x->legs[i].next = 0;
+}
+
+static uint64_t estimate(const struct part *p)
+{
+    return ((const struct expansion *)p)->postings;
+}
+
+static void free_expansion(struct part *p)
+{
+    struct expansion *x = container_of(p, struct expansion, part), **link = &x->text->expansions;
+    while (*link != NULL && *link != x)
+        link = &(*link)->next;
+    if (*link != NULL) *link = x->next;
+    for (uint32_t i = 0; i < x->count; i++)
+        x->legs[i].term->pins--;
+    mem_free(MEM_EXEC, x->legs, x->cap * sizeof *x->legs);
+    gathered_free(&x->found);
+    text__pattern_close(&x->pattern);
+    mem_free(MEM_EXEC, x, sizeof *x);
+}
+
+struct part *text__expansion(struct text *t, const struct text_term *q, const struct counts *counts,
+                             const struct worth *worth)
+{
+    static const struct part_ops ops = {.look = look,
+                                        .next = next,
+                                        .estimate = estimate,
+                                        .free = free_expansion,
+                                        .prepare = prepare,
+                                        .rewind = rewind_legs,
+                                        .bound = bound};
+    struct expansion *x = mem_alloc(MEM_EXEC, sizeof *x);
+    *x = (struct expansion){
+        .part.ops = &ops, .text = t, .term = *q, .worth = *worth, .counts = *counts};
+    x->counts.is_unrated = counts->all.len == 0;
+    text__pattern_open(&x->pattern, q);
+    return &x->part;
+}

@@ -1,0 +1,134 @@
+"""Pruned searches return what unpruned ones do, and wide patterns find all that their words and tags find."""
+import collections
+import fnmatch
+import itertools
+import random
+import struct
+import threading
+
+import pytest
+
+from moonlib.server import start_moon
+from moonlib.together import client_of, together
+
+DOCS = 24_000  # Several windows on each shard.
+WORDS = [f"w{i}" for i in range(400)] + ["run", "runs", "running"]
+WEIGHTS = list(itertools.accumulate([1 / (i + 1) for i in range(400)] + [0.2] * 3))
+SCHEMA = ("SCHEMA", "t", "TEXT", "h", "TEXT", "WEIGHT", 3, "sku", "TAG", "n", "NUMERIC", "s", "SPARSE")
+
+
+def sparse(rng, count):
+    """Low dimensions are common and light, as the terms of a learned sparse model are."""
+    dimensions = {int(300 * rng.random() ** 4) for _ in range(count)}
+    return b"".join(struct.pack("<If", d, rng.uniform(-0.2, 1) * (d + 1) / 30) for d in dimensions)
+
+
+def make(rng, longest):
+    return {"t": " ".join(rng.choices(WORDS, cum_weights=WEIGHTS, k=rng.randint(1, longest))), "h": f"sn{rng.randrange(10**6)} {rng.choice(WORDS)}",
+            "sku": f"k{rng.randrange(10**5)},k{rng.randrange(10**5)}", "n": rng.randrange(10**5), "s": sparse(rng, 12)}
+
+
+@pytest.fixture(name="world", scope="module", params=[1, pytest.param(3, marks=pytest.mark.full)])
+def fixture_world(request):
+    """Later texts are longer, so the average length has drifted since the first blocks were rated."""
+    rng, docs, commands = random.Random(request.param), {}, []
+    for i in range(DOCS * request.param):
+        key, change = f"d{i}", rng.random()
+        if change < 0.3 and i > 0:
+            key = f"d{rng.randrange(i)}"
+        if change < 0.1:
+            docs.pop(key, None)
+            commands.append(("DEL", key))
+            continue
+        new = make(rng, 8 + 30 * i // (DOCS * request.param))
+        if change < 0.2 and key in docs:
+            del new["t"], new["h"]
+        docs.setdefault(key, {}).update(new)
+        commands.append(("HSET", key, *itertools.chain(*new.items())))
+    with start_moon(shards=request.param) as node, node.client() as c:
+        c.call("FT.CREATE", "i", *SCHEMA)
+        for at in range(0, len(commands), 1000):
+            c.pipeline(commands[at:at + 1000])
+        yield node, c, docs
+
+
+def random_query(rng):
+    a, b, c = (rng.choice([f"w{int(400 * rng.random() ** 4)}"] * 5 + ["run"]) for _ in range(3))
+    return rng.choice([a, a, f"{a} {b}", f"{a}|{b}", f"{a}|{b}|{c}", f"({a} {b})|{c}", f"{a} ~{b}", f"{a} -{b}", f'"{a} {b}"', f"@h:{a}", f"{a}*",
+                       f"%{a}%", f"{a} @n:[0 30000]", f"{a}|@sku:{{k1*}}", f"({a})=>{{$weight: 5}}|{b}", f"{a}|sn1*", "*"])
+
+
+def test_the_first_hits_are_those_of_an_unpruned_search(world):
+    _, c, docs = world
+    rng = random.Random(1)
+    for _ in range(60):
+        order = rng.choice([(), (), (), ("SCORER", "TFIDF"), ("SORTBY", "n"), ("SORTBY", "n", "DESC")])
+        search, count = ("FT.SEARCH", "i", random_query(rng), "NOCONTENT", "WITHSCORES", *order), rng.choice([1, 10, 50])
+        # A search that keeps every match never has a bar.
+        whole = c.call_raw(*search, "LIMIT", 0, 2 * len(docs)).split(b"\r\n", 2 + 4 * count)
+        total = int(whole[1][1:])
+        first = whole[2:2 + 4 * min(count, total)]
+        for option, told in [((), total), (("WITHOUTCOUNT",), min(count, total))]:
+            assert c.call_raw(*search, "LIMIT", 0, count, *option).split(b"\r\n")[1:-1] == [b":%d" % told, *first], search
+
+
+def test_the_nearest_sparse_vectors_are_those_of_an_exact_sum(world):
+    _, c, docs = world
+    rng, lists = random.Random(2), collections.defaultdict(list)
+    for key, doc in docs.items():
+        for dimension, weight in struct.iter_unpack("<If", doc["s"]):
+            lists[dimension].append((key, weight))
+    for _ in range(20):
+        blob, below, sums = sparse(rng, rng.choice([3, 20])), rng.choice([10**5, 20000]), collections.defaultdict(float)
+        for dimension, weight in struct.iter_unpack("<If", blob):
+            for key, own in lists[dimension]:
+                sums[key] += weight * own
+        best = sorted((score for key, score in sums.items() if docs[key]["n"] <= below), reverse=True)[:5]
+        found = c.call("FT.SEARCH", "i", f"@n:[0 {below}]=>[KNN 5 @s $q]", "NOCONTENT", "PARAMS", 2, "q", blob)[1:]
+        assert [sums[key.decode()] for key in found] == best
+
+
+def test_wide_patterns_and_tag_values_leave_nothing_out(world):
+    _, c, docs = world
+    for pattern in ["sn*", "sn1*", "sn12*", "sn123*", "*7", "*n3*", "s?4*1"]:
+        found = c.call("FT.SEARCH", "i", f"@h:w'{pattern}'", "NOCONTENT", "LIMIT", 0, len(docs))[1:]
+        assert set(found) == {key.encode() for key, doc in docs.items() if any(fnmatch.fnmatch(word, pattern) for word in doc["h"].split())}
+    for pattern in ["k*", "k1*", "*7", "*33*"]:
+        fits = sum(any(fnmatch.fnmatch(tag, pattern) for tag in doc["sku"].split(",")) for doc in docs.values())
+        assert c.call("FT.SEARCH", "i", f"@sku:{{{pattern}}}", "LIMIT", 0, 0) == [fits]
+    assert c.call("FT.TAGVALS", "i", "sku") == sorted({tag.encode() for doc in docs.values() for tag in doc["sku"].split(",")})
+
+
+@pytest.mark.parametrize("query", ["sn*", "sn9*", "@sku:{k*}"])
+def test_a_wide_pattern_follows_documents_that_change_while_it_runs(world, query):
+    node, c, _ = world
+    done = threading.Event()
+    c.pipeline([("HSET", "always", "h", "sn9", "sku", "k", "n", -1), ("HSET", "sometimes", "h", "no", "sku", "no", "n", 10**6)])
+
+    def write(client):
+        for n in itertools.takewhile(lambda _: not done.is_set(), itertools.count()):
+            client.pipeline([("HSET", "always", "h", f"sn9x{n}", "sku", f"k{n % 10}x{n}"),
+                             ("HSET", "sometimes", *(("h", "no", "sku", "no", "n", -2) if n % 2 else ("h", "sn9", "sku", "k", "n", 10**6)))])
+
+    def read(client):
+        try:
+            for _ in range(8):
+                assert client.call("FT.SEARCH", "i", query, "NOCONTENT", "SORTBY", "n", "LIMIT", 0, 1)[1] == b"always"
+        finally:
+            done.set()
+
+    try:
+        together(client_of(node, write), client_of(node, read))
+    finally:
+        c.call("DEL", "always", "sometimes")
+
+
+def test_scores_of_patterns_do_not_depend_on_the_shards():
+    replies = []
+    for shards in (1, 3):
+        with start_moon(shards=shards) as node, node.client() as c:
+            c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+            c.pipeline([("HSET", f"d{i}", "t", " ".join(f"ab{(i * 7 + k) % 5000}" for k in range(1 + i % 40))) for i in range(900)])
+            found = [c.call("FT.SEARCH", "i", query, "NOCONTENT", "WITHSCORES", "LIMIT", 0, 900) for query in ("ab*", "ab1*", "ab12*")]
+            replies.append({(i, key): float(score) for i, reply in enumerate(found) for key, score in zip(reply[1::2], reply[2::2])})
+    assert replies[0] == pytest.approx(replies[1], rel=1e-12)
