@@ -161,8 +161,11 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         if (covered) values_read(&e->now, ix->def, c->record);
         ix->loads = c->now_ms == 0;
         if (unlikely(ix->stand_ins != NULL)) stand_ins_forget(ix, c->key);
+        /* The scan will meet a loaded document again if it is invalid, and count it then. */
+        ix->hides_failures = ix->loads && ix->scans && ix->cursor == 0;
         index_change(ix, c->key, had ? &e->was : NULL, covered ? &e->now : NULL,
                      covered ? record_expire_ms(c->record) : -1);
+        ix->hides_failures = false;
         if (covered && unlikely(c->record->flags & RECORD_TIMED))
             stand_ins_watch(ix, c->key, c->record);
         ix->changes++;

@@ -239,11 +239,11 @@ def test_the_indexes_of_redis_come_along_or_are_named_first(tmp_path):
     with start_oracle() as oracle, redis_with_search(oracle, stream) as source, start_cluster(2, **OPTIONS) as target, Anywhere(target.nodes) as c:
         target.wait_ok()
         plan = done("import", f"redis://127.0.0.1:{source.port}", "-p", target.nodes[0].port, "--dry-run")
-        assert re.findall("the search index (.*?):", plan) == ["b", "unreadable"] and c.call("FT._LIST") == []
+        assert re.findall("the search index (.*?):", plan) == ["unreadable"] and c.call("FT._LIST") == []
         with follow(tmp_path, source, target.nodes[0]) as run:
             soon(lambda: c.call("GET", "done") or run.process.poll() is not None)
             assert "FT.CREATE odd of the source does not come along" in run.said()
-        assert sorted(c.call("FT._LIST")) == [b"a", b"c", b"i"] and c.call("FT.SEARCH", "live", "kiwi @n:[3 3]", "NOCONTENT") == [1, b"doc:1"]
+        assert sorted(c.call("FT._LIST")) == [b"a", b"b", b"c", b"i"] and c.call("FT.SEARCH", "live", "kiwi @n:[3 3]", "NOCONTENT") == [1, b"doc:1"]
         assert b"boy" in c.call("FT.SYNDUMP", "al") and c.call("FT.DICTDUMP", "words") == [b"kiwi"] and c.call("FT.SUGLEN", "sug") == 3
 
 

@@ -61,11 +61,11 @@ def definition(c, index):
 
 def test_indexes_suggestions_and_vector_sets_of_a_real_dump(take):
     c, log = take((FIXTURE / "dump.rdb").read_bytes())
-    assert re.search("FT.CREATE b of .* NOT taken over", log) and "LANGUAGE_FIELD" in log
+    assert not re.search("FT.CREATE .* NOT taken over", log)
     with start_moon() as plain:
         made = plain.client()
         made.pipeline([shlex.split(line) for line in re.findall("^    (.*)", (FIXTURE / "README.md").read_text(), re.M)])
-        assert [definition(c, index) for index in ("al", "c")] == [definition(made, index) for index in "ac"]
+        assert [definition(c, index) for index in ("al", "b", "c")] == [definition(made, index) for index in "abc"]
         reads = [("FT.SYNDUMP", "a"), ("FT.DICTDUMP", "words"), ("FT.SUGGET", "sug", "h", "WITHSCORES", "WITHPAYLOADS"), ("VGETATTR", "q", "a"),
                  ("VADD", "r", "REDUCE", 2, "VALUES", 3, 3, 2, 1, "new", "NOQUANT"), ("VADD", "f", "VALUES", 2, 1, 1, "new", "NOQUANT", "M", 5),
                  *(("VSIM", key, "ELE", "a") for key in "qfbr")]

@@ -10,7 +10,7 @@ from moonlib.workspaces import refusal
 
 @pytest.fixture(name="node", scope="module")
 def fixture_node():
-    with start_moon(shards=3) as node:
+    with start_moon(shards=3, args=["--enable-debug-command", "yes"]) as node:
         yield node
 
 
@@ -146,6 +146,9 @@ def test_info_says_why_a_document_was_left_out(c):
                                 ("v", struct.pack("f", 1), "Could not add vector with blob size 4 (expected size 8)")]:
         c.pipeline([("DEL", "k"), ("HSET", "k", field, value)])
         assert pairs_of(pairs_of(c.call("FT.INFO", "i"))["Index Errors"])["last indexing error"] == words.encode()
+    c.call("DEBUG", "RELOAD")
+    c.call("FT.COMPACT", "i")
+    assert pairs_of(c.call("FT.INFO", "i"))["hash_indexing_failures"] == 1
 
 
 def test_commands_that_may_be_repeated(c):
@@ -178,3 +181,21 @@ def test_info_counts_each_use_once_and_knows_the_dialects(c):
     info = pairs_of(c.call("FT.INFO", "i"))
     assert (info["number_of_uses"], info["dialect_stats"][1::2]) == (3, [0, 1, 1, 0])
     assert b"search_dialect_1:0\r\nsearch_dialect_2:1" in c.call("INFO", "modules")
+
+
+def test_each_document_and_each_query_may_have_its_own_language(c):
+    c.call("FT.CREATE", "i", "LANGUAGE_FIELD", "in", "SCHEMA", "f", "TEXT")
+    c.pipeline([("HSET", 0, "f", "alte Häuser", "in", "german"), ("HSET", 1, "f", "alte Häuser"), ("HSET", 2, "f", "old houses", "in", "Klingon")])
+    assert (found(c, "haus", "LANGUAGE", "german"), found(c, "house"), found(c, "housing", "LANGUAGE", "german")) == ([0], [2], [])
+    assert found(c, "alten hauses", "LANGUAGE", "german", "SLOP", 0, "INORDER") == [0]
+    assert found(c, "hauses alten", "LANGUAGE", "german", "SLOP", 0, "INORDER") == []
+    assert c.call("FT.SEARCH", "i", "hauses", "LANGUAGE", "german", "HIGHLIGHT")[2] == [b"f", "alte <b>Häuser</b>".encode()]
+    assert column(c, "LANGUAGE german ADDSCORES LOAD 1 __key", "__key", "hauses") == [b"0"]
+    for _ in range(2):
+        c.pipeline([("HDEL", 0, "in"), ("HSET", 1, "in", "german")])
+        assert found(c, "haus", "LANGUAGE", "german") == [1]
+        c.call("DEBUG", "RELOAD")
+    assert float(pairs_of(c.call("FT.INFO", "i"))["offset_vectors_sz_mb"]) > 0
+    c.call("DEL", 0, 1, 2)
+    info = pairs_of(c.call("FT.INFO", "i"))
+    assert (info["num_terms"], info["num_records"], info["offset_vectors_sz_mb"]) == (0, 0, b"0")

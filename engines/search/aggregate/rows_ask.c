@@ -756,13 +756,15 @@ static void ask_count(struct call *c, struct result *s)
     const struct args *params = &s->a.find.params;
     char number[NUM_I64_TEXT_MAX];
     uint32_t argc = 5 + params->count;
-    struct bytes *argv = arena_alloc(&s->arena, (argc + 4) * sizeof *argv);
+    struct bytes *argv = arena_alloc(&s->arena, (argc + 6) * sizeof *argv);
     memcpy(argv, s->argv, 3 * sizeof *argv);
     argv[3] = BYTES_LIT("PARAMS");
     argv[4] = bytes_view(number, num_format_u64(number, params->count));
     if (params->count > 0) memcpy(argv + 5, params->v, params->count * sizeof *argv);
     if (s->a.find.verbatim) argv[argc++] = BYTES_LIT("VERBATIM");
     if (s->a.find.lenient) argv[argc++] = BYTES_LIT("LENIENT");
+    if (s->a.find.language.len > 0) argv[argc++] = BYTES_LIT("LANGUAGE");
+    if (s->a.find.language.len > 0) argv[argc++] = s->a.find.language;
     argv[argc++] = BYTES_LIT("DIALECT");
     argv[argc++] = bytes_of(s->a.find.dialect == 1 ? "1" : "2");
     buf_init(&question, MEM_EXEC);

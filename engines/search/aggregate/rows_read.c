@@ -407,7 +407,9 @@ static bool read_query(struct aggregate *a, struct args v, struct arena *arena, 
         bool took;
         struct args list;
         if (args_next_is(&v, "PARAMS") || args_next_is(&v, "VERBATIM") ||
-            args_next_is(&v, "DIALECT") || args_next_is(&v, "LENIENT")) {
+            args_next_is(&v, "DIALECT") || args_next_is(&v, "LENIENT") ||
+            (args_next_is(&v, "LANGUAGE") && v.at + 1 < v.count &&
+             text_knows_language(v.v[v.at + 1]))) {
             if (!find_read_common(&a->find, &v, why, &took)) return false;
         } else if (!args_any_word(&v, lists, COUNT_OF(lists))) {
             v.at += args_next_is(&v, "AS") ? 2 : 1;

@@ -8,6 +8,7 @@
 #define DIM_MAX 32768u
 #define M_MAX 512u
 #define EF_MAX 4096u
+#define ERR_SCORE "Bad arguments for SCORE: Invalid score. It goes from 0 to 1"
 
 /* ---- words and what they set */
 
@@ -318,7 +319,7 @@ static bool read_field(struct definition *d, struct args *a, struct buf *why)
 const struct field *definition_field(const struct definition *d, struct bytes name)
 {
     for (uint32_t i = 0; i < d->fields_count; i++)
-        if (bytes_equal(d->fields[i].name, name) && !d->fields[i].is_score) return &d->fields[i];
+        if (bytes_equal(d->fields[i].name, name) && !d->fields[i].is_hidden) return &d->fields[i];
     return NULL;
 }
 
@@ -336,19 +337,15 @@ static bool read_numbers(struct definition *d, struct args *a, struct buf *why, 
         const char *word;
         size_t at;
         double max;
-    } numbers[] = {{"SCORE", offsetof(struct definition, score), 1},
-                   {"BM25_K1", offsetof(struct definition, k1), 1e6},
+    } numbers[] = {{"BM25_K1", offsetof(struct definition, k1), 1e6},
                    {"BM25_B", offsetof(struct definition, b), 1}};
     *took = false;
     for (uint32_t i = 0; i < COUNT_OF(numbers); i++) {
         double *to = (double *)(void *)((char *)d + numbers[i].at);
         if (!args_word(a, numbers[i].word)) continue;
         *took = true;
-        if (args_double(a, to) && *to >= 0 && *to <= numbers[i].max) return true;
-        (void)wrong_option(why, numbers[i].word);
-        buf_addf(why, ": %s from 0 to %g", to == &d->score ? "Invalid score. It goes" : "it goes",
-                 numbers[i].max);
-        return false;
+        return (args_double(a, to) && *to >= 0 && *to <= numbers[i].max) ||
+               wrong_option(why, numbers[i].word);
     }
     return true;
 }
@@ -359,6 +356,8 @@ static bool read_names(struct definition *d, struct args *a, struct buf *why, bo
         const char *word;
         size_t at;
     } names[] = {{"LANGUAGE", offsetof(struct definition, language)},
+                 {"LANGUAGE_FIELD", offsetof(struct definition, language_field)},
+                 {"SCORE", offsetof(struct definition, score_text)},
                  {"FILTER", offsetof(struct definition, filter_text)},
                  {"SCORE_FIELD", offsetof(struct definition, score_field)},
                  {"PAYLOAD_FIELD", offsetof(struct definition, payload_field)}};
@@ -371,9 +370,6 @@ static bool read_names(struct definition *d, struct args *a, struct buf *why, bo
     }
     return true;
 }
-
-/* These options of RediSearch are refused, because ignoring them would change results. */
-static const char *const unsupported[] = {"LANGUAGE_FIELD"};
 
 static bool read_temporal(struct definition *d, struct args *a, struct buf *why)
 {
@@ -424,6 +420,27 @@ static bool read_foreign(struct definition *d, struct args *a, struct buf *why, 
     return true;
 }
 
+static uint32_t any_name(void *ctx, struct bytes name, struct buf *why)
+{
+    (void)ctx, (void)name, (void)why;
+    return 0;
+}
+
+/* A value that has swallowed the next option is reported before what follows it. */
+static bool check_names(struct definition *d, struct bytes option, struct buf *why)
+{
+    struct arena_mark mark = arena_mark(&d->arena);
+    if (!text_knows_language(d->language))
+        buf_addf(why, "Invalid language");
+    else if (bytes_is(d->score_text, "SCHEMA"))
+        buf_addf(why, ERR_SCORE);
+    else if (bytes_is(option, "FILTER") &&
+             expr_read(d->filter_text, any_name, d, &d->arena, why) == NULL)
+        assert(why->len > 0);
+    arena_rewind(&d->arena, mark);
+    return why->len == 0;
+}
+
 static bool read_option(struct definition *d, struct args *a, struct buf *why)
 {
     static const struct flag flags[] = {
@@ -453,13 +470,7 @@ static bool read_option(struct definition *d, struct args *a, struct buf *why)
     if (!read_foreign(d, a, why, &took) || took) return why->len == 0;
     if (!read_numbers(d, a, why, &took) || took) return why->len == 0;
     if (!read_names(d, a, why, &took)) return false;
-    if (took && !text_knows_language(d->language)) buf_addf(why, "Invalid language");
-    if (took) return why->len == 0;
-    for (uint32_t i = 0; i < COUNT_OF(unsupported); i++)
-        if (args_next_is(a, unsupported[i])) {
-            buf_addf(why, "%s is not supported by this version", unsupported[i]);
-            return false;
-        }
+    if (took) return check_names(d, a->v[a->at - 2], why);
     struct bytes word = a->v[a->at];
     buf_addf(why, "Unknown argument `%.*s`", (int)word.len, (const char *)word.data);
     return false;
@@ -489,6 +500,17 @@ static bool read_filter(struct definition *d, struct buf *why)
     return d->filter != NULL;
 }
 
+static bool add_hidden(struct definition *d, struct bytes path, enum field_kind kind,
+                       struct buf *why)
+{
+    if (path.data == NULL) return true;
+    struct field *f = add_field(d);
+    *f = (struct field){
+        .path = path, .kind = kind, .is_hidden = true, .unindexed = kind == FIELD_TAG};
+    d->fields_count++;
+    return read_path(d, f, why);
+}
+
 static bool read_all(struct definition *d, struct buf *why)
 {
     struct args a = d->options;
@@ -498,6 +520,11 @@ static bool read_all(struct definition *d, struct buf *why)
             return false;
         }
         if (!read_option(d, &a, why)) return false;
+    }
+    if (d->score_text.data != NULL &&
+        !(num_parse_double(d->score_text, &d->score) && d->score >= 0 && d->score <= 1)) {
+        buf_addf(why, ERR_SCORE);
+        return false;
     }
     if (d->skips_scan && d->retain_ms > 0) {
         buf_addf(why,
@@ -511,12 +538,10 @@ static bool read_all(struct definition *d, struct buf *why)
     }
     while (args_left(&a))
         if (!read_field(d, &a, why)) return false;
-    if (d->score_field.data != NULL) {
-        struct field *score = add_field(d);
-        *score = (struct field){.path = d->score_field, .kind = FIELD_NUMERIC, .is_score = true};
-        if (!read_path(d, score, why)) return false;
-        d->fields_count++;
-    }
+    d->named_count = d->fields_count;
+    if (!add_hidden(d, d->language_field, FIELD_TAG, why) ||
+        !add_hidden(d, d->score_field, FIELD_NUMERIC, why))
+        return false;
     return read_filter(d, why);
 }
 

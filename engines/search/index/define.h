@@ -31,7 +31,8 @@ struct field {
     uint32_t text; /* TEXT: its number among those */
     bool sortable, keeps_case, unindexed, knows_missing, knows_empty, with_suffixes;
     bool no_stem, case_sensitive, phonetic, planar;
-    bool is_score; /* of SCORE_FIELD: a NUMERIC field behind the others, without a name */
+    /* It stands behind the others and has no name: the unindexed TAG of LANGUAGE_FIELD, then the NUMERIC of SCORE_FIELD. */
+    bool is_hidden;
     char separator;
     double weight;
     struct vector_opts vector; /* SPARSE: its dim alone; 0: any */
@@ -49,7 +50,7 @@ struct definition {
     bool has_stop_words, skips_scan, no_offsets, no_frequencies, no_field_bits, no_highlight;
     bool no_stem, on_json;
     uint32_t stemmed_bytes_min;
-    struct bytes language, score_field, payload_field;
+    struct bytes language, language_field, score_text, score_field, payload_field;
     double score, k1, b;
     int64_t retain_ms;    /* TEMPORAL RETAIN; 0: it keeps no history */
     uint64_t idle_ms_max; /* TEMPORARY; 0: it stays */
@@ -61,7 +62,8 @@ struct definition {
     struct arena arena; /* of the filter and the paths */
     struct field *fields;
     uint32_t fields_count, fields_cap, texts_count;
-    struct bytes *argv; /* the name, then the options */
+    uint32_t named_count; /* The fields that are not hidden. */
+    struct bytes *argv;   /* the name, then the options */
     uint32_t argc;
     uint8_t *text; /* their bytes */
     size_t text_bytes;

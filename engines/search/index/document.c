@@ -129,7 +129,7 @@ static struct bytes of_json(const struct field *f, const struct record *r, uint3
     if (root == NULL) return absent;
     bool fits = json_path_select(f->json, root, arena, gather, &g) && !g.misfits;
     struct bytes all = keep_and_free(&g.all, arena);
-    if (!fits) return f->is_score ? absent : document_misfit;
+    if (!fits) return f->is_hidden ? absent : document_misfit;
     return g.count > 0 ? all : absent;
 }
 

@@ -375,7 +375,7 @@ static bool put_one(struct index *ix, uint32_t i, const struct doc *doc, struct 
         tags_put(ix->stores[i].tags, doc->number, v);
         return true;
     case FIELD_NUMERIC:
-        if (!num_parse_double(v, &a)) return f->is_score;
+        if (!num_parse_double(v, &a)) return f->is_hidden;
         (p->which == 0 ? numbers_put : numbers_add)(ix->stores[i].numbers, doc->number, a);
         return true;
     case FIELD_GEO:
@@ -422,8 +422,18 @@ static bool put_value(struct index *ix, uint32_t i, const struct doc *doc, struc
 
 /* ---- a document */
 
+static void use_language(struct index *ix, const struct values *v)
+{
+    const struct definition *d = ix->def;
+    if (likely(d->language_field.data == NULL) || ix->text == NULL) return;
+    struct bytes all = v->v[d->named_count], name;
+    (void)document_next(&d->fields[d->named_count], &all, &name);
+    text_use_language(ix->text, name);
+}
+
 static void remove_doc(struct index *ix, struct doc *doc, const struct values *was)
 {
+    use_language(ix, was);
     for (uint32_t i = 0; i < ix->def->fields_count; i++)
         remove_value(ix, i, doc, was->v[i]);
     drop_doc(ix, doc);
@@ -504,7 +514,8 @@ static bool text_changes(const struct index *ix, const struct values *was, const
 {
     for (uint32_t i = 0; i < ix->def->fields_count; i++)
         if (ix->def->fields[i].kind == FIELD_TEXT && !same(was->v[i], now->v[i])) return true;
-    return false;
+    uint32_t language = ix->def->named_count;
+    return ix->def->language_field.data != NULL && !same(was->v[language], now->v[language]);
 }
 
 /* A paused query tells of a renumbered document once. It does not look at its window again, so a match that stays in that
@@ -526,6 +537,7 @@ static void follow_doc(struct reading *r, uint32_t old, uint32_t now)
 /* A new number for a new text: what the other fields said of the old one goes with it, but for vectors. */
 static void move_doc(struct index *ix, struct doc *doc, struct values *was)
 {
+    use_language(ix, was);
     for (uint32_t i = 0; i < ix->def->fields_count; i++) {
         if (ix->def->fields[i].kind == FIELD_VECTOR) continue;
         remove_value(ix, i, doc, was->v[i]);
@@ -549,6 +561,7 @@ static void add_doc(struct index *ix, const struct db_key *key, const struct val
     struct doc *doc = docs_add(&ix->docs, key);
     const char *why;
     stamp_doc(ix, doc);
+    use_language(ix, now);
     for (struct reading *r = ix->readings; r != NULL; r = r->next) {
         /* A query that pauses in this window judges the document before it reports it. */
         uint32_t at = doc->number - r->base;
@@ -582,6 +595,7 @@ void index_change(struct index *ix, const struct db_key *key, struct values *was
     bool has_moved = text_changes(ix, was, now);
     if (has_moved || ix->def->on_json) stamp_doc(ix, doc);
     if (has_moved) move_doc(ix, doc, was);
+    use_language(ix, now);
     for (uint32_t i = 0; i < ix->def->fields_count; i++) {
         const char *why;
         if (same(was->v[i], now->v[i])) continue;

@@ -73,7 +73,7 @@ struct index {
      * the stamps of an index differ from those of one that it replaces. */
     uint32_t stamp;
     struct stand_ins *stand_ins; /* stand_ins.h; NULL until there is one. */
-    bool hides_failures;         /* An invalid value is not counted, because it is not committed. */
+    bool hides_failures;         /* An invalid value is not counted now. */
     struct arena scratch;        /* of its filter */
     /* Vectors that were made of JSON. A search holds two at a time, so they take turns. */
     struct arena vectors[2];

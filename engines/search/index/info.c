@@ -30,6 +30,12 @@ enum more_count {
     MORE_SORTABLE_BYTES,
     MORE_TAG_BYTES,
     MORE_SHAPE_BYTES,
+    MORE_PLACES,
+    MORE_PLACE_BYTES,
+    MORE_DICTIONARY_BYTES,
+    MORE_CLEANINGS,
+    MORE_CLEANING_NS,
+    MORE_CLEANED_BYTES,
     MORE_DIALECTS, /* bits */
     MORE_IDLE_MS,  /* The least of all shards counts. */
     MORE_COUNTS,
@@ -52,6 +58,20 @@ static uint64_t sortable_bytes(const struct index *ix)
     return bytes;
 }
 
+static void count_text(struct text_figures f, uint64_t *counts)
+{
+    double place_bytes =
+        f.places_written > 0 ? (double)f.place_bytes_written / (double)f.places_written : 1;
+    counts[MORE_TERMS] = f.terms;
+    counts[MORE_RECORDS] = f.records;
+    counts[MORE_PLACES] = f.places;
+    counts[MORE_PLACE_BYTES] = (uint64_t)((double)f.places * place_bytes);
+    counts[MORE_DICTIONARY_BYTES] = f.dictionary_bytes;
+    counts[MORE_CLEANINGS] = f.cleanings;
+    counts[MORE_CLEANING_NS] = f.cleaning_ns;
+    counts[MORE_CLEANED_BYTES] = f.cleaned_bytes > 0 ? (uint64_t)f.cleaned_bytes : 0;
+}
+
 /* Behind what nodes of older versions write and read. */
 static void write_more(const struct index *ix, struct buf *out)
 {
@@ -59,7 +79,7 @@ static void write_more(const struct index *ix, struct buf *out)
                                     [MORE_SORTABLE_BYTES] = sortable_bytes(ix),
                                     [MORE_DIALECTS] = ix->dialects,
                                     [MORE_IDLE_MS] = index_idle_ms(ix)};
-    if (ix->text != NULL) text_sizes(ix->text, &counts[MORE_TERMS], &counts[MORE_RECORDS]);
+    if (ix->text != NULL) count_text(text_figures(ix->text), counts);
     for (uint32_t i = 0; i < ix->def->fields_count; i++) {
         enum field_kind kind = ix->def->fields[i].kind;
         if (kind == FIELD_TAG) counts[MORE_TAG_BYTES] += tags_bytes(ix->stores[i].tags);
@@ -311,11 +331,6 @@ static void say_field(struct reply *r, const struct field *f)
     (void)say_flags(r, f, false);
 }
 
-static uint32_t named_fields(const struct definition *d)
-{
-    return d->fields_count - (d->score_field.data != NULL);
-}
-
 static void say_list(struct reply *r, const char *name, const struct args *list)
 {
     reply_status(r, name);
@@ -329,13 +344,15 @@ static void say_rule(struct reply *r, const struct definition *d)
     bool has_filter = d->filter != NULL, has_language = !bytes_is(d->language, "english");
     bool has_score = d->score_field.data != NULL, has_payload = d->payload_field.data != NULL;
     reply_status(r, "index_definition");
-    reply_map(r, 3 + has_filter + has_language + has_score + has_payload);
+    reply_map(r, 3 + (d->language_field.data != NULL) + has_filter + has_language + has_score +
+                     has_payload);
     say(r, "key_type", d->on_json ? "JSON" : "HASH");
     say_list(r, "prefixes",
              d->prefixes.count > 0 ? &d->prefixes
                                    : &(struct args){.v = &BYTES_LIT(""), .count = 1});
     if (has_filter) say_bytes(r, "filter", d->filter_text);
     if (has_language) say_bytes(r, "default_language", d->language);
+    if (d->language_field.data != NULL) say_bytes(r, "language_field", d->language_field);
     say_double(r, "default_score", d->score);
     if (has_score) say_bytes(r, "score_field", d->score_field);
     if (has_payload) say_bytes(r, "payload_field", d->payload_field);
@@ -353,8 +370,8 @@ static void say_definition(struct reply *r, const struct definition *d)
     if (no_highlight) reply_status(r, "NOHL");
     say_rule(r, d);
     reply_status(r, "attributes");
-    reply_array(r, named_fields(d));
-    for (uint32_t i = 0; i < named_fields(d); i++)
+    reply_array(r, d->named_count);
+    for (uint32_t i = 0; i < d->named_count; i++)
         say_field(r, &d->fields[i]);
 }
 
@@ -370,8 +387,8 @@ static void say_errors(struct reply *r, const struct told_field *f)
 static void say_statistics(struct reply *r, const struct told *t)
 {
     reply_status(r, "field statistics");
-    reply_array(r, named_fields(t->def));
-    for (uint32_t i = 0; i < named_fields(t->def); i++) {
+    reply_array(r, t->def->named_count);
+    for (uint32_t i = 0; i < t->def->named_count; i++) {
         const struct field *f = &t->def->fields[i];
         const struct told_field *told = &t->fields[i];
         reply_map(r, f->kind == FIELD_VECTOR ? 5 : 3);
@@ -390,7 +407,7 @@ static void say_share(struct reply *r, const char *name, uint64_t some, uint64_t
     say_double(r, name, of > 0 ? (double)some / (double)of : 0);
 }
 
-/* 14 pairs. */
+/* 18 pairs. */
 static void say_sizes(struct reply *r, const struct told *t)
 {
     say_count(r, "num_docs", t->counts[COUNT_DOCS]);
@@ -399,14 +416,30 @@ static void say_sizes(struct reply *r, const struct told *t)
     say_count(r, "num_records", t->more[MORE_RECORDS]);
     say_mb(r, "inverted_sz_mb", t->counts[COUNT_TEXT_BYTES]);
     say_mb(r, "vector_index_sz_mb", t->counts[COUNT_VECTOR_BYTES]);
+    say_mb(r, "offset_vectors_sz_mb", t->more[MORE_PLACE_BYTES]);
     say_mb(r, "doc_table_size_mb", t->counts[COUNT_DOCS_BYTES]);
     say_mb(r, "sortable_values_size_mb", t->more[MORE_SORTABLE_BYTES]);
     say_mb(r, "key_table_size_mb", t->more[MORE_KEYS_BYTES]);
     say_mb(r, "tag_overhead_sz_mb", t->more[MORE_TAG_BYTES]);
+    say_mb(r, "text_overhead_sz_mb", t->more[MORE_DICTIONARY_BYTES]);
     say_mb(r, "total_index_memory_sz_mb", t->counts[COUNT_BYTES]);
     say_mb(r, "geoshapes_sz_mb", t->more[MORE_SHAPE_BYTES]);
     say_share(r, "records_per_doc_avg", t->more[MORE_RECORDS], t->counts[COUNT_DOCS]);
     say_share(r, "bytes_per_record_avg", t->counts[COUNT_TEXT_BYTES], t->more[MORE_RECORDS]);
+    say_share(r, "offsets_per_term_avg", t->more[MORE_PLACES], t->more[MORE_RECORDS]);
+    say_share(r, "offset_bits_per_record_avg", 8 * t->more[MORE_PLACE_BYTES], t->more[MORE_PLACES]);
+}
+
+/* A cycle is a slice in which a shard has cleared deleted documents out of its posting lists. */
+static void say_cleaning(struct reply *r, const struct told *t)
+{
+    reply_status(r, "gc_stats");
+    reply_map(r, 4);
+    say_double(r, "bytes_collected", (double)t->more[MORE_CLEANED_BYTES]);
+    say_double(r, "total_ms_run", (double)(t->more[MORE_CLEANING_NS] / 1000000));
+    say_double(r, "total_cycles", (double)t->more[MORE_CLEANINGS]);
+    say_share(r, "average_cycle_time_ms", t->more[MORE_CLEANING_NS],
+              t->more[MORE_CLEANINGS] * 1000000);
 }
 
 static void say_dialects(struct reply *r, uint64_t bits)
@@ -420,7 +453,7 @@ static void say_dialects(struct reply *r, uint64_t bits)
 static void reply_told(struct reply *r, const struct told *t, uint8_t db)
 {
     bool scans = t->counts[COUNT_SCANS] > 0;
-    reply_map(r, 30 + t->def->has_stop_words + (t->def->idle_ms_max > 0));
+    reply_map(r, 35 + t->def->has_stop_words + (t->def->idle_ms_max > 0));
     say_definition(r, t->def); /* 4 */
     say_sizes(r, t);
     say_count(r, "hash_indexing_failures", t->counts[COUNT_FAILURES]);
@@ -428,6 +461,7 @@ static void reply_told(struct reply *r, const struct told *t, uint8_t db)
     say_double(r, "percent_indexed", t->indexed);
     say_count(r, "number_of_uses", t->counts[COUNT_USES]);
     say_count(r, "cleaning", 0);
+    say_cleaning(r, t);
     reply_status(r, "cursor_stats");
     search_reply_cursor_stats(r, db, t->def->name);
     say_dialects(r, t->more[MORE_DIALECTS]);

@@ -33,10 +33,11 @@ struct find {
     uint32_t offset, count; /* LIMIT */
     struct bytes sort_by;   /* len 0: by score */
     struct args returns, params, fields;
-    struct node *filters; /* FILTER, GEOFILTER, INKEYS */
-    struct bytes filter;  /* FILTER with a query */
-    uint32_t expand_hops; /* EXPAND GRAPH; 0: none */
-    struct bytes graph;   /* data NULL: every graph */
+    struct bytes language; /* len 0: that of the index */
+    struct node *filters;  /* FILTER, GEOFILTER, INKEYS */
+    struct bytes filter;   /* FILTER with a query */
+    uint32_t expand_hops;  /* EXPAND GRAPH; 0: none */
+    struct bytes graph;    /* data NULL: every graph */
     struct show show;
     enum text_scoring scoring;
     uint32_t dialect, timeout_ms;

@@ -149,6 +149,9 @@ static void write_any(void *showing, struct bytes name, struct bytes value)
 {
     struct showing *w = showing;
     if (has_payloads(w) && bytes_equal(name, w->def->payload_field)) return;
+    if (w->def != NULL && w->def->language_field.data != NULL &&
+        bytes_equal(name, w->def->language_field))
+        return;
     if (w->first.data != NULL && bytes_equal(name, w->first)) return;
     write_bytes(&w->fields, name);
     write_value(w, name, value, &w->fields);

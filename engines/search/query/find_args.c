@@ -207,11 +207,6 @@ static bool read_ignored(struct args *a, struct buf *why)
         if (!args_word(a, "STRING")) (void)refuse(why, "FORMAT of hashes can only be STRING");
         return true;
     }
-    if (args_word(a, "LANGUAGE")) { /* that of the index is taken, which its documents have */
-        if (!args_take(a, &value) || !text_knows_language(value))
-            (void)refuse(why, "No such language");
-        return true;
-    }
     bool took = args_word(a, "EXPANDER") || args_word(a, "PAYLOAD");
     if (took && !args_take(a, &value)) (void)refuse(why, "Bad arguments: Expected an argument");
     return took;
@@ -233,6 +228,9 @@ bool find_read_common(struct find *f, struct args *a, struct buf *why, bool *too
     if (args_word(a, "LENIENT")) return f->lenient = true;
     if (args_word(a, "WITHOUTCOUNT")) return f->without_count = true;
     if (args_word(a, "SCORER")) return read_scorer(f, a, why);
+    if (args_word(a, "LANGUAGE"))
+        return (args_take(a, &f->language) && text_knows_language(f->language)) ||
+               refuse(why, "No such language");
     if (args_word(a, "PARAMS")) return read_params(f, a, why);
     if (args_word(a, "DIALECT"))
         return (args_u32(a, 4, &f->dialect) && f->dialect > 0) ||
@@ -427,6 +425,14 @@ static void join_all_words(struct node *n, struct arena *arena)
     }
 }
 
+static void set_language(struct node *n, struct bytes language)
+{
+    for (; n != NULL; n = n->next) {
+        n->term.language = language;
+        set_language(n->kids, language);
+    }
+}
+
 static void set_exact(struct node *n)
 {
     for (; n != NULL; n = n->next) {
@@ -502,6 +508,7 @@ bool find_read_query(const struct find *f, struct query *q, struct arena *arena,
     }
     if (f->filter.len > 0 && !add_filter_query(f, q, arena, why)) return false;
     join_all_words(q->root, arena);
+    if (f->language.len > 0) set_language(q->root, f->language);
     if (f->verbatim) set_exact(q->root);
     set_exact_in_nots(q->root);
     if (f->filters != NULL) q->root = wrap(arena, q->root, f->filters);

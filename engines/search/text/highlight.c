@@ -77,6 +77,11 @@ static const struct term *meant(const struct highlighter *h, struct bytes word)
     const struct term *term = text__find_word(h->text, word);
     if (term == NULL || has(&h->meant, term)) return term;
     if (term->stem != NULL && has(&h->meant, term->stem)) return term->stem;
+    for (const struct language *l = h->text->language->next; l != NULL && !term->stop;
+         l = l->next) {
+        const struct term *stem = text__find_stem(h->text, text__stem(h->text, l, word));
+        if (stem != NULL && stem->has_places && has(&h->meant, stem)) return stem;
+    }
     for (uint32_t i = 0; i < h->patterns_count && !term->stop; i++) {
         if (text__pattern_fits(&h->patterns[i], word)) return term;
     }

@@ -269,7 +269,7 @@ static void add_reader(struct slot *s, struct term *term, uint64_t fields, struc
     r->leg = text__leg(counts, term);
     r->fields = fields;
     r->scored = scored;
-    r->placed = !term->is_stem;
+    r->placed = !term->is_stem || term->has_places;
     r->block = r->docs = r->i = 0;
 }
 

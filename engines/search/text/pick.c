@@ -46,9 +46,10 @@ void text__picks_free(struct picks *p)
 /* ---- words */
 
 /* The word itself, what has its stem, and the word that is the stem. */
-static void pick_stems(struct text *t, struct bytes word, struct picks *out)
+static void pick_stems(struct text *t, const struct text_term *q, struct bytes word,
+                       struct picks *out)
 {
-    struct bytes stem = text__stem(t, word);
+    struct bytes stem = text__stem(t, text__language(t, q->language), word);
     text__pick(out, text__find_stem(t, stem));
     if (!bytes_equal(stem, word)) text__pick(out, text__find_word(t, stem));
 }
@@ -243,7 +244,7 @@ void text__ask(struct text *t, const struct text_term *q, struct asked *out)
             (void)pick_pattern(t, &all, word.text, NULL, slot);
         } else {
             text__pick(slot, term);
-            if (q->how == TEXT_WORD || q->stems) pick_stems(t, word.text, slot);
+            if (q->how == TEXT_WORD || q->stems) pick_stems(t, q, word.text, slot);
             if (q->how == TEXT_WORD) pick_synonyms(t, word.text, slot);
             if (q->how == TEXT_WORD && t->phonetic != 0 && !q->no_sound)
                 text__pick(slot, text__sound(t, word.text, false));

@@ -71,54 +71,92 @@ bool text_knows_language(struct bytes name)
     return bytes_is(name, "chinese") || language_named(name) != NULL;
 }
 
-void text__set_language(struct text *t, const char *language)
+static struct language *language_new(const char *name)
 {
     static const char *const alphabets[][2] = {
         {"danish", "åø"}, {"finnish", "åäö"}, {"hungarian", "öőüű"}, {"norwegian", "åø"},
         {"spanish", "ñ"}, {"swedish", "åäö"}, {"turkish", "çğıöşü"}};
-    const char *known = language_named(bytes_of(language));
-    t->stemmer = known == NULL ? NULL : sb_stemmer_new(known, NULL);
-    t->stems_bare = known == NULL || strcmp(known, "english") == 0;
-    t->own_letters = "";
-    for (uint32_t i = 0; known != NULL && i < COUNT_OF(alphabets); i++)
-        if (strcmp(known, alphabets[i][0]) == 0) t->own_letters = alphabets[i][1];
+    struct language *l = mem_alloc(MEM_ENGINE, sizeof *l);
+    *l = (struct language){.name = name,
+                           .stemmer = name == NULL ? NULL : sb_stemmer_new(name, NULL),
+                           .own_letters = "",
+                           .stems_bare = name == NULL || strcmp(name, "english") == 0};
+    for (uint32_t i = 0; name != NULL && i < COUNT_OF(alphabets); i++)
+        if (strcmp(name, alphabets[i][0]) == 0) l->own_letters = alphabets[i][1];
+    return l;
+}
+
+const struct language *text__language(struct text *t, struct bytes name)
+{
+    if (t->language != NULL && (name.len == 0 || !text_knows_language(name))) return t->language;
+    const char *known = language_named(name);
+    struct language **link = &t->language;
+    while (*link != NULL && (*link)->name != known)
+        link = &(*link)->next;
+    return *link != NULL ? *link : (*link = language_new(known));
+}
+
+void text_use_language(struct text *t, struct bytes name)
+{
+    const struct language *l = text__language(t, name);
+    t->foreign = l != t->language ? l : NULL;
+}
+
+void text__free_languages(struct text *t)
+{
+    for (struct language *l; (l = t->language) != NULL;) {
+        t->language = l->next;
+        sb_stemmer_delete(l->stemmer);
+        mem_free(MEM_ENGINE, l, sizeof *l);
+    }
+}
+
+static struct term *stem_named(struct text *t, struct bytes key, bool makes)
+{
+    uint64_t hash = hash_bytes(key);
+    struct term *stem = find(&t->stems, key, hash);
+    if (stem != NULL || !makes) return stem;
+    stem = add(t, &t->stems, key, hash);
+    stem->is_stem = true;
+    return stem;
 }
 
 struct term *text__sound(struct text *t, struct bytes word, bool makes)
 {
     uint8_t room[1 + PHONETIC_MAX] = {0xff}; /* no stem begins so, and then has capitals */
     struct bytes key = bytes_view(room, 1 + word_sound(word, room + 1));
-    if (key.len == 1) return NULL;
-    struct term *sound = text__find_stem(t, key);
-    if (sound != NULL || !makes) return sound;
-    sound = add(t, &t->stems, key, hash_bytes(key));
-    sound->is_stem = true;
-    return sound;
+    return key.len == 1 ? NULL : stem_named(t, key, makes);
 }
 
-struct bytes text__stem(const struct text *t, struct bytes word)
+struct bytes text__stem(const struct text *t, const struct language *l, struct bytes word)
 {
-    if (t->stems_bare) word = word_without_accents(word, t->own_letters, t->stem_room);
-    if (t->stemmer != NULL && word.len >= t->stemmed_bytes_min) {
-        const sb_symbol *stem = sb_stemmer_stem(t->stemmer, word.data, (int)word.len);
+    if (l->stems_bare) word = word_without_accents(word, l->own_letters, t->stem_room);
+    if (l->stemmer != NULL && word.len >= t->stemmed_bytes_min) {
+        const sb_symbol *stem = sb_stemmer_stem(l->stemmer, word.data, (int)word.len);
         if (stem == NULL) mem_die(word.len);
-        word = bytes_view(stem, (size_t)sb_stemmer_length(t->stemmer));
+        word = bytes_view(stem, (size_t)sb_stemmer_length(l->stemmer));
     }
-    return t->stems_bare ? word : word_without_accents(word, t->own_letters, t->stem_room);
+    return l->stems_bare ? word : word_without_accents(word, l->own_letters, t->stem_room);
+}
+
+static struct term *stem_in(struct text *t, const struct language *l, const struct term *word,
+                            bool makes)
+{
+    struct bytes key = text__stem(t, l, term_text(word));
+    return key.len == 0 || bytes_equal(key, term_text(word)) ? NULL : stem_named(t, key, makes);
+}
+
+struct term *text__foreign_stem(struct text *t, const struct term *word, bool makes)
+{
+    return stem_in(t, t->foreign, word, makes);
 }
 
 struct term *text__stem_of(struct text *t, struct term *word)
 {
     if (likely(word->stemmed)) return word->stem;
     word->stemmed = true;
-    struct bytes key = text__stem(t, term_text(word));
-    if (key.len == 0 || bytes_equal(key, term_text(word))) return NULL;
-    uint64_t hash = hash_bytes(key);
-    struct term *stem = find(&t->stems, key, hash);
-    if (stem == NULL) {
-        stem = add(t, &t->stems, key, hash);
-        stem->is_stem = true;
-    }
+    struct term *stem = stem_in(t, t->language, word, true);
+    if (stem == NULL) return NULL;
     word->sibling = stem->sibling;
     stem->sibling = word;
     return word->stem = stem;

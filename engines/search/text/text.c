@@ -3,8 +3,6 @@
  * them are of dead documents, a slice at a time. */
 #include "engines/search/text/text.h"
 
-#include <libstemmer.h>
-
 #include "engines/search/text/text_priv.h"
 #include "engines/search/text/words.h"
 #include "shard/base/assert.h"
@@ -31,7 +29,7 @@ struct text *text_new(const struct text_opts *opts)
     assert(opts->fields <= TEXT_FIELDS_MAX);
     struct text *t = mem_zalloc(MEM_ENGINE, sizeof *t);
     t->bytes = sizeof *t;
-    text__set_language(t, opts->language);
+    (void)text__language(t, bytes_of(opts->language));
     t->stem_room = mem_alloc(MEM_ENGINE, WORD_BYTES_MAX);
     t->stemmed_bytes_min =
         opts->stemmed_bytes_min > 0 ? opts->stemmed_bytes_min : STEMMED_BYTES_MIN;
@@ -75,7 +73,7 @@ bool text_free_some(struct text *t)
     mem_free(MEM_ENGINE, t->open.places, t->open.places_cap * sizeof *t->open.places);
     mem_free(MEM_ENGINE, t->dirty, t->dirty_cap * sizeof(struct term *));
     text__free_recent(t);
-    sb_stemmer_delete(t->stemmer);
+    text__free_languages(t);
     mem_free(MEM_ENGINE, t->stem_room, WORD_BYTES_MAX);
     mem_free(MEM_ENGINE, t, sizeof *t);
     return false;
@@ -91,12 +89,15 @@ uint64_t text_bytes(const struct text *t)
     return t->bytes + lexicon_bytes(&t->lexicon) + table_bytes(&t->words) + table_bytes(&t->stems);
 }
 
-void text_sizes(const struct text *t, uint64_t *terms_out, uint64_t *records_out)
+struct text_figures text_figures(const struct text *t)
 {
-    *terms_out = t->terms;
-    *records_out = t->records + t->open.entries_count;
+    struct text_figures f = t->figures;
+    f.terms = t->terms;
+    f.records = t->records + t->open.entries_count;
+    f.dictionary_bytes = text_bytes(t) - t->bytes;
     for (uint32_t i = 0; i < t->open.entries_count; i++)
-        *terms_out += t->open.entries[i].term->live == 0;
+        f.terms += t->open.entries[i].term->live == 0;
+    return f;
 }
 
 void text_totals(const struct text *t, uint64_t *docs_out, uint64_t *words_out)
@@ -207,6 +208,16 @@ static void put_stem(struct text *t, struct term *stem, uint32_t field)
     e->fields |= UINT64_C(1) << field;
 }
 
+/* Such a stem does not know its words, so it keeps their places itself. */
+static void put_foreign_stem(struct text *t, const struct term *word, uint32_t field, uint32_t at)
+{
+    struct term *stem = text__foreign_stem(t, word, true);
+    put_stem(t, stem, field);
+    if (stem == NULL || t->no_offsets) return;
+    stem->has_places = true;
+    add_place(t, entry_of(t, stem), field, at);
+}
+
 static void put_word(struct text *t, struct term *term, uint32_t field, uint32_t at)
 {
     uint64_t bit = UINT64_C(1) << field;
@@ -215,7 +226,11 @@ static void put_word(struct text *t, struct term *term, uint32_t field, uint32_t
     e->fields |= bit;
     t->open.words += t->word_tf[field];
     if (!t->no_offsets) add_place(t, e, field, at);
-    if ((t->no_stem & bit) == 0) put_stem(t, text__stem_of(t, term), field);
+    t->figures.places += !t->no_offsets;
+    if (unlikely(t->foreign != NULL) && (t->no_stem & bit) == 0)
+        put_foreign_stem(t, term, field, at);
+    else if ((t->no_stem & bit) == 0)
+        put_stem(t, text__stem_of(t, term), field);
     if (unlikely((t->phonetic & bit) != 0))
         put_stem(t, text__sound(t, term_text(term), true), field);
 }
@@ -298,6 +313,7 @@ void text__close(struct text *t)
         const struct entry *e = &o->entries[k];
         struct posting new = {.doc = o->doc, .tf = countable(e->tf), .fields = e->fields};
         if (e->first != 0) new.places = places_of(o, e, &places);
+        t->figures.place_bytes_written += new.places.len;
         add_posting(t, &e->term->in, &new);
         if (unlikely(t->recent != NULL) && e->term->live == 0 && !e->term->is_stem)
             text__note_new_word(t->recent, term_text(e->term));
@@ -307,6 +323,7 @@ void text__close(struct text *t)
         if (unlikely(t->expansions != NULL) && !e->term->is_stem)
             text__tell_expansions(t, e->term, &new);
     }
+    t->figures.places_written += o->places_count;
     buf_free(&places);
     o->doc = NO_DOC;
     o->words = o->entries_count = o->places_count = 0;
@@ -357,7 +374,11 @@ void text_remove(struct text *t, uint32_t doc, uint32_t field, struct bytes was)
         assert(term != NULL); /* it was put */
         if (term->stop) continue;
         uncount(t, term, doc);
-        if (stems && term->stem != NULL) uncount(t, term->stem, doc);
+        t->figures.places -= !t->no_offsets;
+        struct term *stem = !stems               ? NULL
+                            : t->foreign != NULL ? text__foreign_stem(t, term, false)
+                                                 : term->stem;
+        if (stem != NULL) uncount(t, stem, doc);
         struct term *sound =
             (t->phonetic >> field & 1) != 0 ? text__sound(t, word.text, false) : NULL;
         if (sound != NULL) uncount(t, sound, doc);
@@ -426,9 +447,14 @@ static bool clean_step(struct text *t)
 bool text_work(struct text *t, uint32_t budget_us)
 {
     text__close(t);
-    uint64_t end = clock_mono_ns(&clock_real) + (uint64_t)budget_us * 1000;
-    while (clean_step(t)) {
-        if (clock_mono_ns(&clock_real) >= end) return t->dirty_count != 0 || t->cleaned != NULL;
-    }
-    return false; /* what queries still read is cleared away after the next change */
+    if (t->dirty_count == 0 && t->cleaned == NULL) return false;
+    uint64_t began = clock_mono_ns(&clock_real), now = began, bytes = t->bytes;
+    bool more; /* What queries still read is cleared away after the next change. */
+    while ((more = clean_step(t)) &&
+           (now = clock_mono_ns(&clock_real)) - began < (uint64_t)budget_us * 1000)
+        continue;
+    t->figures.cleanings += now != began;
+    t->figures.cleaning_ns += now - began;
+    t->figures.cleaned_bytes += (int64_t)bytes - (int64_t)t->bytes;
+    return more && (t->dirty_count != 0 || t->cleaned != NULL);
 }

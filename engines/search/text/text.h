@@ -34,6 +34,8 @@ bool text_free_some(struct text *t);
 /* They widen TEXT_WORD from now on; borrowed, and may change. */
 struct synonyms;
 void text_use_synonyms(struct text *t, const struct synonyms *synonyms);
+/* Names the language of the documents that are put and removed from now on. An empty or unknown name means the index's own. */
+void text_use_language(struct text *t, struct bytes name);
 /* Fields of a document one after the other; documents in ascending order, each once. */
 void text_put(struct text *t, uint32_t doc, uint32_t field, struct bytes value);
 /* The same for one of several texts of a field, whose words are counted from `at` on. Returns the place behind its last word. */
@@ -44,8 +46,15 @@ void text_remove(struct text *t, uint32_t doc, uint32_t field, struct bytes was)
 /* Clears away what was removed, but for what a part of a query reads; true: more to do now. */
 bool text_work(struct text *t, uint32_t budget_us);
 uint64_t text_bytes(const struct text *t);
-/* Words and stems, and in how many documents they are in all. */
-void text_sizes(const struct text *t, uint64_t *terms_out, uint64_t *records_out);
+struct text_figures {
+    uint64_t terms, records; /* Words and stems, and in how many documents they are in all. */
+    uint64_t places;         /* of words in the documents of now */
+    uint64_t places_written, place_bytes_written;
+    uint64_t dictionary_bytes;
+    uint64_t cleanings, cleaning_ns; /* The slices of text_work() that had work to do. */
+    int64_t cleaned_bytes;
+};
+struct text_figures text_figures(const struct text *t);
 
 /* What a query asks for: one word in whatever way, or a phrase of several. */
 enum text_how {
@@ -62,9 +71,10 @@ struct text_term {
     enum text_how how;
     struct bytes
         text; /* as typed, with its backslashes, without marks; PHRASE: the words between the quotes */
-    uint8_t distance; /* FUZZY: 1 … 4 */
-    uint64_t fields;  /* bits */
-    int32_t slop;     /* PHRASE: words between, in all; -1: any number */
+    uint8_t distance;      /* FUZZY: 1 … 4 */
+    uint64_t fields;       /* bits */
+    int32_t slop;          /* PHRASE: words between, in all; -1: any number */
+    struct bytes language; /* of its stems; empty: that of the index */
     bool in_order;
     bool stems;    /* PHRASE: the words in all their forms */
     bool no_sound; /* WORD: not what sounds alike, also in a PHONETIC field */

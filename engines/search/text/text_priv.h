@@ -20,6 +20,7 @@ struct term {
     uint32_t pins;    /* parts of queries that read it */
     uint16_t len;
     bool is_stem, stemmed, stop, dirty;
+    bool has_places; /* A stem has the places of its words in documents of another language. */
     uint8_t text[];
 };
 static inline struct bytes term_text(const struct term *term)
@@ -54,11 +55,21 @@ struct open_doc {
     uint32_t entries_count, entries_cap, places_count, places_cap;
 };
 
+struct language {
+    struct language *next;
+    const char *name; /* NULL: it has no stemmer. */
+    struct sb_stemmer *stemmer;
+    const char *own_letters; /* Their marks are no accents. */
+    bool stems_bare; /* The stemmer knows no accents, so they are removed before it, not after. */
+};
+
 struct text {
     struct table words, stems;
     const struct synonyms *synonyms; /* NULL: none */
     struct lexicon lexicon;          /* the words in order, without stop words */
-    struct sb_stemmer *stemmer;
+    struct language *language; /* The index's own, and behind it the others that have been used. */
+    const struct language
+        *foreign; /* That of the document that is put or removed; NULL: the index's own. */
     struct chunk **chunks;
     uint32_t chunks_count;
     uint64_t docs, words_total;
@@ -73,10 +84,9 @@ struct text {
     uint32_t word_tf[TEXT_FIELDS_MAX], stem_tf[TEXT_FIELDS_MAX];
     uint64_t no_stem, phonetic;
     uint32_t stemmed_bytes_min;
-    const char *own_letters; /* of the language: their marks are no accents */
-    bool stems_bare;         /* the stemmer knows no accents: they go before it, not after */
     uint8_t *stem_room;      /* WORD_BYTES_MAX */
-    uint64_t terms, records; /* text_sizes(), without the open document */
+    uint64_t terms, records; /* For text_figures(), without the open document. */
+    struct text_figures figures;
     bool no_offsets;
     double k1, b;
     struct recent_words *recent;  /* NULL until a pattern is counted. */
@@ -93,11 +103,15 @@ struct term *text__find_word(const struct text *t, struct bytes word);
 struct term *text__find_stem(const struct text *t, struct bytes stem);
 /* Where the word is counted beside itself, made if need be; NULL: nowhere. */
 struct term *text__stem_of(struct text *t, struct term *word);
-void text__set_language(struct text *t, const char *language);
+/* Returns the language of that name, or the index's own if the name is unknown. The first call sets the index's own. */
+const struct language *text__language(struct text *t, struct bytes name);
+void text__free_languages(struct text *t);
+/* As text__stem_of(), for t->foreign. The word does not remember it. */
+struct term *text__foreign_stem(struct text *t, const struct term *word, bool makes);
 /* The term for what sounds like the word, kept among the stems; NULL: there is none. */
 struct term *text__sound(struct text *t, struct bytes word, bool makes);
 /* The stem of any word, without accents; valid until the next call. */
-struct bytes text__stem(const struct text *t, struct bytes word);
+struct bytes text__stem(const struct text *t, const struct language *l, struct bytes word);
 /* Frees a term that no document has. A stem is freed with its last word. */
 void text__forget(struct text *t, struct term *term);
 bool text__free_terms(struct text *t, uint32_t max); /* true: there are more */

@@ -124,7 +124,7 @@ static void test_stems(void **state)
         assert_true(text_knows_language(bytes_of(golden[i][0])));
         struct text_opts opts = {.language = golden[i][0], .fields = 1};
         struct text *t = text_new(&opts);
-        struct bytes stem = text__stem(t, bytes_of(golden[i][1]));
+        struct bytes stem = text__stem(t, t->language, bytes_of(golden[i][1]));
         if (!bytes_equal(stem, bytes_of(golden[i][2])))
             fail_msg("%s: %s becomes %.*s, not %s", golden[i][0], golden[i][1], (int)stem.len,
                      (const char *)stem.data, golden[i][2]);
