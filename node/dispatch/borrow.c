@@ -199,5 +199,5 @@ void borrow_give_back_in_time(struct worker *w)
     else if (held_ns > ITERATION_BUDGET_US * UINT64_C(1000) || is_missed(w))
         borrow__give_back_all(w);
     else
-        worker_due_by(w, w->shard.ticks);
+        worker_due_by(w, w->shard.ticks + HOLD_NS_MAX / 8);
 }

@@ -2,15 +2,69 @@
  * key costs two cache misses, which then overlap with those of the other keys. */
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/multishard_priv.h"
+#include "shard/base/num.h"
 
-/* Returns the keyspace of the request's first key, borrowing its shard if possible. Returns NULL
+/* Scripts with many keys, such as those of job queues, mostly find them in the cache. */
+#define SCRIPT_KEYS_MAX 2u
+
+/* Returns the keyspace of one of the request's keys, borrowing its shard if possible. Returns NULL
  * if this thread may not access it. */
-static struct keyspace *keyspace_of(struct worker *w, const struct request *rq)
+static struct keyspace *keyspace_of(struct worker *w, const struct request *rq,
+                                    const struct db_key *key)
 {
-    if (rq->argc == 0 || rq->spec == NULL || !request_has_key(rq)) return NULL;
-    uint32_t shard = worker_shard_of(w, rq->key.slot);
+    uint32_t shard = worker_shard_of(w, key->slot);
     if (likely(shard == w->index)) return w->shard.ks;
     return dispatch__borrows(w, rq, shard) ? borrow__core(w, shard)->ks : NULL;
+}
+
+static bool has_key(const struct request *rq)
+{
+    return rq->argc != 0 && rq->spec != NULL && request_has_key(rq);
+}
+
+/* The parser prefetches only the slots of this worker's own shard. This does it for the others. */
+__attribute__((noinline)) static void prefetch_slots(struct worker *w, const struct queued *q,
+                                                     uint32_t n)
+{
+    for (const struct queued *end = q + n; q < end; q++) {
+        if (q->conn == NULL || !has_key(&q->rq)) continue;
+        const struct keyspace *ks = keyspace_of(w, &q->rq, &q->rq.key);
+        if (ks != NULL) db_prefetch_slot(ks, &q->rq.key);
+    }
+}
+
+/* Returns how many of a script's declared keys are to be prefetched; they begin at argv[3]. */
+static uint32_t script_keys_of(const struct queued *q)
+{
+    uint64_t count;
+    if (q->conn == NULL || q->rq.argc < 4 || q->rq.spec == NULL ||
+        q->rq.spec->spread != SPREAD_SCRIPT || !num_parse_u64(q->rq.argv[2], &count))
+        return 0;
+    return count <= SCRIPT_KEYS_MAX && count <= q->rq.argc - 3 ? (uint32_t)count : 0;
+}
+
+__attribute__((noinline)) static void prefetch_scripts(struct worker *w, const struct queued *q,
+                                                       uint32_t n)
+{
+    const struct keyspace *ks[PREFETCH_GROUP * SCRIPT_KEYS_MAX] UNINITIALIZED;
+    struct db_key key[PREFETCH_GROUP * SCRIPT_KEYS_MAX] UNINITIALIZED;
+    const struct table_bucket *bucket[PREFETCH_GROUP * SCRIPT_KEYS_MAX] UNINITIALIZED;
+    uint64_t hash[PREFETCH_GROUP * SCRIPT_KEYS_MAX] UNINITIALIZED;
+    uint32_t keys = 0;
+    for (const struct queued *end = q + n; q < end; q++) {
+        for (uint32_t i = 0, count = script_keys_of(q); i < count; i++) {
+            key[keys] = db_key(q->conn->session.db, q->rq.argv[3 + i]);
+            if ((ks[keys] = keyspace_of(w, &q->rq, &key[keys])) == NULL) continue;
+            db_prefetch_slot(ks[keys], &key[keys]);
+            keys++;
+        }
+    }
+    for (uint32_t k = 0; k < keys; k++) {
+        bucket[k] = db_prefetch_bucket(ks[k], &key[k]);
+        hash[k] = key[k].hash;
+        db_prefetch_counters(ks[k], &key[k]);
+    }
+    db_prefetch_records(bucket, hash, keys);
 }
 
 /* For HGET, SADD, ZSCORE and the like on large collections, also prefetches the element's bucket
@@ -51,11 +105,14 @@ __attribute__((flatten)) void prefetch__group(struct worker *w, const struct que
     uint64_t hash[PREFETCH_GROUP] UNINITIALIZED;
     uint32_t here[PREFETCH_GROUP] UNINITIALIZED;
     uint32_t keys = 0, elements = 0;
+    bool has_scripts = false;
+    if (w->shard.count > 1) prefetch_slots(w, q, n);
     for (uint32_t i = 0; i < n; i++) {
         if (q[i].conn == NULL && q[i].known.hashes != NULL)
             continue; /* gather.c prefetches these keys itself. */
-        ks[keys] = keyspace_of(w, &q[i].rq);
+        ks[keys] = has_key(&q[i].rq) ? keyspace_of(w, &q[i].rq, &q[i].rq.key) : NULL;
         if (ks[keys] == NULL) {
+            has_scripts |= script_keys_of(&q[i]) > 0;
             if (q[i].conn == NULL && q[i].rq.argc == 0) multishard__prefetch(q[i].part_here);
             continue;
         }
@@ -66,5 +123,6 @@ __attribute__((flatten)) void prefetch__group(struct worker *w, const struct que
         here[keys++] = i;
     }
     db_prefetch_records(bucket, hash, keys);
+    if (has_scripts) prefetch_scripts(w, q, n);
     if (elements != 0) prefetch_elements(ks, q, here, keys);
 }

@@ -567,17 +567,63 @@ bool table_can_join(const struct table *b)
     return b->buckets <= UINT32_C(1) << STORED_HASH_BITS;
 }
 
-HOT_INLINE bool join_entry(uint64_t entry, uint8_t tag, const struct table *t, table_pair_fn *each,
-                           void *ctx)
+/* A join works on many entries at a time, in loops without branches that depend on them: whether an
+ * entry has a partner cannot be predicted. */
+#define JOIN_PROBES 128u
+struct probe {
+    const struct table_bucket *bucket;
+    uint64_t entry;
+    uint32_t matches; /* The entries of `bucket` that have the same tag. */
+    uint8_t tag;
+};
+
+/* Appends the entries of a bucket. There must be room for TABLE__ENTRIES more. */
+HOT_INLINE uint32_t add_probes(struct probe *probes, uint32_t count, const struct table_bucket *b)
 {
-    const struct table_bucket *b =
-        table__bucket(t, table__index(t, entry >> 48 | (uint64_t)tag << 16));
-    for (; b != NULL; b = table__next(b)) {
-        for (uint32_t m = table__match(b, tag); m != 0; m &= m - 1) {
-            uint64_t other = b->entry[__builtin_ctz(m)];
-            if (other >> 48 != entry >> 48 || other == 0) continue;
-            if (!each(ctx, table__entry_item(entry), table__entry_item(other))) return false;
+    uint32_t last = TABLE__ENTRIES - (b->meta & TABLE__LINK);
+    for (uint32_t e = 0; e < TABLE__ENTRIES; e++) {
+        probes[count].entry = b->entry[e];
+        probes[count].tag = b->tag[e];
+        count += (uint32_t)(b->entry[e] != 0) & (uint32_t)(e < last);
+    }
+    return count;
+}
+
+static bool tell_matches(const struct probe *found, uint32_t count, table_pair_fn *each, void *ctx)
+{
+    for (const struct probe *p = found; p < found + count; p++) {
+        for (uint32_t m = p->matches; m != 0; m &= m - 1) {
+            uint64_t other = p->bucket->entry[__builtin_ctz(m)];
+            if (other >> 48 != p->entry >> 48 || other == 0) continue;
+            if (!each(ctx, table__entry_item(p->entry), table__entry_item(other))) return false;
         }
+    }
+    return true;
+}
+
+/* Each round looks at one bucket of every chain, and keeps the probes whose chain goes on. */
+static bool run_probes(struct probe *probes, uint32_t count, const struct table *t,
+                       table_pair_fn *each, void *ctx)
+{
+    struct probe found[JOIN_PROBES] UNINITIALIZED;
+    const struct table probed = *t; /* A copy stays in registers. */
+    for (struct probe *p = probes; p < probes + count; p++) {
+        uint64_t hash = p->entry >> 48 | (uint64_t)p->tag << 16;
+        __builtin_prefetch(p->bucket = table__bucket(&probed, table__index(&probed, hash)));
+    }
+    while (count > 0) {
+        uint32_t hits = 0, left = 0;
+        for (uint32_t i = 0; i < count; i++) {
+            struct probe p = probes[i];
+            p.matches = table__match(p.bucket, p.tag);
+            found[hits] = p;
+            hits += p.matches != 0;
+            probes[left] = p;
+            probes[left].bucket = table__entry_item(p.bucket->entry[TABLE__ENTRIES - 1]);
+            left += p.bucket->meta & TABLE__LINK;
+        }
+        if (!tell_matches(found, hits, each, ctx)) return false;
+        count = left;
     }
     return true;
 }
@@ -585,13 +631,19 @@ HOT_INLINE bool join_entry(uint64_t entry, uint8_t tag, const struct table *t, t
 bool table_join(const struct table *a, const struct table *b, table_pair_fn *each, void *ctx)
 {
     assert(table_can_join(b));
-    const struct table probed = *b; /* A copy stays in registers across the calls of `each`. */
+    struct probe probes[JOIN_PROBES] UNINITIALIZED;
+    uint32_t count = 0;
     if (a->count == 0 || b->count == 0) return true;
-    for (uint32_t i = 0; i < a->buckets; i++)
-        for (const struct table_bucket *at = table__bucket(a, i); at != NULL; at = table__next(at))
-            for (uint32_t e = 0, used = bucket_used(at); e < used; e++)
-                if (!join_entry(at->entry[e], at->tag[e], &probed, each, ctx)) return false;
-    return true;
+    for (uint32_t i = 0; i < a->buckets; i++) {
+        for (const struct table_bucket *at = table__bucket(a, i); at != NULL;
+             at = table__next(at)) {
+            count = add_probes(probes, count, at);
+            if (count + TABLE__ENTRIES <= JOIN_PROBES) continue;
+            if (!run_probes(probes, count, b, each, ctx)) return false;
+            count = 0;
+        }
+    }
+    return run_probes(probes, count, b, each, ctx);
 }
 
 static void move_segment(struct table *t, uint32_t segment)

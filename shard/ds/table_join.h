@@ -8,7 +8,7 @@
 
 /* False if b is so large that the stored bits do not select its buckets. */
 bool table_can_join(const struct table *b);
-/* Calls `each` for every pair of items whose stored bits are equal, in the order of a's buckets.
+/* Calls `each` for every pair of items whose stored bits are equal, in no particular order.
  * The caller compares their keys. The join stops and returns false once `each` returns false. */
 typedef bool table_pair_fn(void *ctx, const void *of_a, const void *of_b);
 bool table_join(const struct table *a, const struct table *b, table_pair_fn *each, void *ctx);
