@@ -570,12 +570,21 @@ bool table_can_join(const struct table *b)
 /* A join works on many entries at a time, in loops without branches that depend on them: whether an
  * entry has a partner cannot be predicted. */
 #define JOIN_PROBES 128u
+#define JOIN_AHEAD 16u /* Buckets are prefetched this far ahead. */
 struct probe {
     const struct table_bucket *bucket;
     uint64_t entry;
-    uint32_t matches; /* The entries of `bucket` that have the same tag. */
-    uint8_t tag;
+    union {
+        uint32_t tag;     /* It is looked for in `bucket`. */
+        uint32_t matches; /* These entries of `bucket` have it. */
+    };
 };
+
+/* Returns the overflow bucket if b has one. Otherwise the result is only good for a prefetch. */
+HOT_INLINE const struct table_bucket *last_entry(const struct table_bucket *b)
+{
+    return table__entry_item(b->entry[TABLE__ENTRIES - 1]);
+}
 
 /* Appends the entries of a bucket. There must be room for TABLE__ENTRIES more. */
 HOT_INLINE uint32_t add_probes(struct probe *probes, uint32_t count, const struct table_bucket *b)
@@ -614,14 +623,16 @@ static bool run_probes(struct probe *probes, uint32_t count, const struct table 
     while (count > 0) {
         uint32_t hits = 0, left = 0;
         for (uint32_t i = 0; i < count; i++) {
-            struct probe p = probes[i];
-            p.matches = table__match(p.bucket, p.tag);
-            found[hits] = p;
-            hits += p.matches != 0;
-            probes[left] = p;
-            probes[left].bucket = table__entry_item(p.bucket->entry[TABLE__ENTRIES - 1]);
-            left += p.bucket->meta & TABLE__LINK;
+            const struct table_bucket *b = probes[i].bucket;
+            uint64_t entry = probes[i].entry;
+            uint32_t tag = probes[i].tag, matches = table__match(b, (uint8_t)tag);
+            found[hits] = (struct probe){b, entry, .matches = matches};
+            hits += matches != 0;
+            probes[left] = (struct probe){last_entry(b), entry, .tag = tag};
+            left += b->meta & TABLE__LINK;
         }
+        for (uint32_t i = 0; i < left; i++)
+            __builtin_prefetch(probes[i].bucket);
         if (!tell_matches(found, hits, each, ctx)) return false;
         count = left;
     }
@@ -635,6 +646,10 @@ bool table_join(const struct table *a, const struct table *b, table_pair_fn *eac
     uint32_t count = 0;
     if (a->count == 0 || b->count == 0) return true;
     for (uint32_t i = 0; i < a->buckets; i++) {
+        if (i + JOIN_AHEAD < a->buckets) {
+            __builtin_prefetch(table__bucket(a, i + JOIN_AHEAD));
+            __builtin_prefetch(last_entry(table__bucket(a, i + JOIN_AHEAD / 2)));
+        }
         for (const struct table_bucket *at = table__bucket(a, i); at != NULL;
              at = table__next(at)) {
             count = add_probes(probes, count, at);
