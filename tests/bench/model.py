@@ -9,6 +9,7 @@ token, or the right of scripts to roam, is held for it. `threads` also charges w
 N times the CPU of one shard over that of N threads on the CPUs there are, where they sleep and wake more than on N.
 """
 import argparse
+import contextlib
 import os
 import random
 import re
@@ -20,6 +21,7 @@ from servers import Server, binaries, encode
 DRAW = random.Random(1)
 SCRIPT = "redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])"
 CONNS, PIPELINE = 32, 16
+TURN_BATCHES = 25 * CONNS
 
 
 def key(kind):
@@ -45,26 +47,48 @@ def batch_of(load):
     return b"".join(encode(command) for _ in range(PIPELINE) for command in load()) + encode(("ECHO", "END"))
 
 
-def run(batches, shards, cpus, *settings):
-    """CPU µs without spinning, and the counters of each shard."""
-    with tempfile.TemporaryDirectory() as folder:
-        node = Server("moon", binaries()[0], folder + "/data", cpus, ["--shards", str(shards), "--appendonly", "no", *settings]).start()
-        try:
-            conns = [socket.create_connection(("127.0.0.1", node.port)) for _ in range(CONNS)]
-            before = node.cpu_us()
-            for at in range(0, len(batches) - CONNS + 1, CONNS):
-                for conn, batch in zip(conns, batches[at:]):
-                    conn.sendall(batch)
-                for conn in conns:
-                    got = b""
-                    while not got.endswith(b"END\r\n"):
-                        got += conn.recv(1 << 16)
-                    assert b"\n-" not in got, got
-            cpu_us = node.cpu_us() - before - node.spin_us()
-            lines = re.findall(r"^shard\d+:(.*)", node.bulk("INFO", "shards").decode(), re.M)
-            return cpu_us, [{name: float(n) for name, n in re.findall(r"(\w+)=([\d.]+)", line)} for line in lines]
-        finally:
-            node.stop()
+class Loaded:
+    """A node, its clients, and the CPU time that it has used for their batches, without spinning."""
+
+    def __init__(self, folder, shards, cpus, *settings):
+        self.node = Server("moon", binaries()[0], folder, cpus, ["--shards", str(shards), "--appendonly", "no", *settings]).start()
+        self.conns = [socket.create_connection(("127.0.0.1", self.node.port)) for _ in range(CONNS)]
+        self.cpu_us = 0
+
+    def run(self, batches):
+        before = self.node.cpu_us() - self.node.spin_us()
+        for at in range(0, len(batches) - CONNS + 1, CONNS):
+            for conn, batch in zip(self.conns, batches[at:]):
+                conn.sendall(batch)
+            for conn in self.conns:
+                got = b""
+                while not got.endswith(b"END\r\n"):
+                    got += conn.recv(1 << 16)
+                assert b"\n-" not in got, got
+        self.cpu_us += self.node.cpu_us() - self.node.spin_us() - before
+
+    def shards(self):
+        lines = re.findall(r"^shard\d+:(.*)", self.node.bulk("INFO", "shards").decode(), re.M)
+        return [{name: float(n) for name, n in re.findall(r"(\w+)=([\d.]+)", line)} for line in lines]
+
+
+def speed_ups(batches, count):
+    """The columns `tokens` and `threads`. The nodes take turns, because the speed of a virtual machine drifts."""
+    cpus = os.sched_getaffinity(0)
+    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
+        nodes = []
+        for i, how in enumerate(((1, {min(cpus)}), (count, {min(cpus)}), (count, cpus, "--shard-threads", "all"))):
+            nodes.append(Loaded(f"{folder}/{i}", *how))
+            stack.callback(nodes[-1].node.stop)
+        for at in range(0, len(batches), TURN_BATCHES):
+            for node in DRAW.sample(nodes, len(nodes)):
+                node.run(batches[at:at + TURN_BATCHES])
+        alone, counted, spread = nodes
+        shards = counted.shards()
+    busiest = max(s["keys"] for s in shards) / sum(s["keys"] for s in shards)
+    held_us = (counted.cpu_us + sum(s["hold_extra_usec"] for s in shards)) * busiest
+    tokens = alone.cpu_us / max(held_us, sum(s["roam_usec"] for s in shards))
+    return tokens, min(tokens, count * alone.cpu_us / spread.cpu_us)
 
 
 def main():
@@ -72,18 +96,12 @@ def main():
     parser.add_argument("--shards", default="16,64")
     parser.add_argument("--batches", type=int, default=16000)
     options = parser.parse_args()
-    cpus = os.sched_getaffinity(0)
     print(f"{'load':22} {'cores':>5} {'tokens':>7} {'threads':>8}")
     for name, load in LOADS.items():
         batches = [batch_of(load) for _ in range(options.batches)]
-        alone_us, _ = run(batches, 1, {min(cpus)})
         for count in map(int, options.shards.split(",")):
-            cpu_us, shards = run(batches, count, {min(cpus)})
-            busiest = max(s["keys"] for s in shards) / sum(s["keys"] for s in shards)
-            held_us = (cpu_us + sum(s["hold_extra_usec"] for s in shards)) * busiest
-            tokens = alone_us / max(held_us, sum(s["roam_usec"] for s in shards))
-            spread_us, _ = run(batches, count, cpus, "--shard-threads", "all")
-            print(f"{name:22} {count:5} {tokens:7.1f} {min(tokens, count * alone_us / spread_us):8.1f}", flush=True)
+            tokens, threads = speed_ups(batches, count)
+            print(f"{name:22} {count:5} {tokens:7.1f} {threads:8.1f}", flush=True)
 
 
 if __name__ == "__main__":
