@@ -12,6 +12,7 @@
 static struct keyspace *keyspace_of(struct worker *w, const struct request *rq,
                                     const struct db_key *key)
 {
+    assert_slow(rq->spec != NULL && key->slot < SLOT_COUNT);
     uint32_t shard = worker_shard_of(w, key->slot);
     if (likely(shard == w->index)) return w->shard.ks;
     return dispatch__borrows(w, rq, shard) ? borrow__core(w, shard)->ks : NULL;
@@ -46,6 +47,7 @@ static uint32_t script_keys_of(const struct queued *q)
 __attribute__((noinline)) static void prefetch_scripts(struct worker *w, const struct queued *q,
                                                        uint32_t n)
 {
+    assert_slow(n <= PREFETCH_GROUP);
     const struct keyspace *ks[PREFETCH_GROUP * SCRIPT_KEYS_MAX] UNINITIALIZED;
     struct db_key key[PREFETCH_GROUP * SCRIPT_KEYS_MAX] UNINITIALIZED;
     const struct table_bucket *bucket[PREFETCH_GROUP * SCRIPT_KEYS_MAX] UNINITIALIZED;
