@@ -12,7 +12,7 @@ struct search_settings search_settings = {.default_dialect = 2,
 
 static const struct option {
     const char *name, *help;
-    _Atomic int64_t *value; /* NULL: ON_TIMEOUT, which is always FAIL */
+    _Atomic int64_t *value; /* NULL: ON_TIMEOUT, which is no number */
     int64_t min, max;
 } options[] = {
     {"DEFAULT_DIALECT", "The dialect of queries that name none", &search_settings.default_dialect,
@@ -27,15 +27,19 @@ static const struct option {
      &search_settings.max_search_results, -1, INT64_MAX},
     {"MINPREFIX", "Shorter prefixes, suffixes and infixes find nothing",
      &search_settings.min_prefix, 1, INT32_MAX},
-    {"ON_TIMEOUT", "A query that takes too long is an error", NULL, 0, 0},
+    {"ON_TIMEOUT",
+     "RETURN lets FT.SEARCH in RESP3 give a partial result with a warning, not an error", NULL, 0,
+     0},
     {"TIMEOUT", "Query (search) timeout", &search_settings.timeout_ms, 0, INT32_MAX},
 };
 
 static void reply_value(struct reply *r, const struct option *o)
 {
     char number[NUM_I64_TEXT_MAX];
-    if (o->value == NULL || *o->value < 0)
-        reply_bulk_text(r, o->value == NULL ? "fail" : "unlimited");
+    if (o->value == NULL)
+        reply_bulk_text(r, search_settings.on_timeout == ON_TIMEOUT_FAIL ? "fail" : "return");
+    else if (*o->value < 0)
+        reply_bulk_text(r, "unlimited");
     else
         reply_bulk(r, bytes_view(number, num_format_i64(number, *o->value)));
 }
@@ -65,10 +69,12 @@ static void get(struct call *c, bool helps)
 static const char *set(const struct option *o, struct bytes value)
 {
     int64_t n;
-    if (o->value == NULL)
-        return bytes_is(value, "FAIL") ? NULL
-                                       : "Invalid ON_TIMEOUT value: only FAIL, since a part of an "
-                                         "answer looks like a whole one";
+    if (o->value == NULL) {
+        if (!bytes_is(value, "FAIL") && !bytes_is(value, "RETURN"))
+            return "Invalid ON_TIMEOUT value";
+        search_settings.on_timeout = bytes_is(value, "FAIL") ? ON_TIMEOUT_FAIL : ON_TIMEOUT_RETURN;
+        return NULL;
+    }
     if (!num_parse_i64(value, &n)) return "Could not convert argument to expected type";
     if (n < o->min || n > o->max) return "Value is outside acceptable bounds";
     *o->value = n;

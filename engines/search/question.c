@@ -54,10 +54,16 @@ bool wait_for_index(struct engine_state *e, struct index *ix, const struct engin
     return false;
 }
 
-void write_total(struct buf *out, uint64_t total)
+void write_total(struct buf *out, uint64_t total, bool is_partial)
 {
     write_u64(out, total);
-    write_double(out, 0);
+    write_double(out, is_partial ? -1 : 0);
+}
+
+bool total_is_partial(struct reader r)
+{
+    (void)read_u64(&r);
+    return read_double(&r) < 0;
 }
 
 uint64_t read_total(struct reader *r)

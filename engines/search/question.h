@@ -4,7 +4,7 @@
 #define MOON_SEARCH_QUESTION_H
 
 #include "engines/paced/paced.h"
-#include "engines/search/query/hits.h"
+#include "engines/search/query/figures.h"
 #include "engines/search/search.h"
 
 /* One from each shard; in a cluster, of every primary. Joins keep two arrays of them on the stack. */
@@ -70,26 +70,44 @@ bool wait_for_index(struct engine_state *e, struct index *ix, const struct engin
                     struct build_wait *w, uint64_t until, struct buf *why);
 
 /* Parts of ASK_FIND and ASK_ROWS begin with their total and the share of the keys that their index has not read. Only a node of
- * an older version answers before that is 0. */
-void write_total(struct buf *out, uint64_t total);
+ * an older version answers before that is 0. A share of -1 marks a part that TIMEOUT has cut short. */
+void write_total(struct buf *out, uint64_t total, bool is_partial);
+bool total_is_partial(struct reader r);
 uint64_t read_total(struct reader *r);
 /* As answers_failed(), for such parts. */
 bool totals_failed(struct call *c, struct bytes *parts_out, const struct bytes *parts,
                    uint32_t count);
 
-/* ---- FT.PROFILE (profile.c): how long the questions took */
+/* ---- FT.PROFILE (profile.c): how long the questions took, and the nodes and stages of the query */
 #define PROFILE_NOTES_MAX 8u
+#define PROFILE_STAGES_MAX 32u
+struct profile_stage {
+    const char *name;
+    uint64_t ns, rows;
+};
 struct profile {
     bool on;
-    uint32_t count;
-    uint64_t begin_ns, last_ns;
+    bool is_partial;
+    uint32_t count, stages_count;
+    uint64_t begin_ns, parsed_ns, prepared_ns, last_ns, stage_ns;
     struct {
         const char *name;
         uint64_t ns;
     } notes[PROFILE_NOTES_MAX];
+    struct profile_stage *stages;
+    const struct query *query;
+    struct figures figures;
 };
-void profile_start(struct profile *p, bool on);
-void profile_note(struct profile *p, const char *name); /* what was done since the last one */
+/* True if a question's arguments are those of FT.PROFILE. Its answers then end with figures. */
+static inline bool is_profiled(const struct bytes *argv)
+{
+    return bytes_is(argv[0], "FT.PROFILE");
+}
+/* Call it when the query has been read, if the command is FT.PROFILE. */
+void profile_start(struct profile *p, uint64_t begin_ns, struct query *q, struct arena *arena);
+/* These two each note what was done since their last call. */
+void profile_note(struct profile *p, const char *name);
+void profile_stage(struct profile *p, const char *name, uint64_t rows);
 void profile_begin_reply(const struct profile *p, struct reply *r);
 void profile_end_reply(const struct profile *p, struct reply *r);
 void search__find(struct call *c, bool profiles);

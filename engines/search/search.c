@@ -161,8 +161,8 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         if (covered) values_read(&e->now, ix->def, c->record);
         ix->loads = c->now_ms == 0;
         if (unlikely(ix->stand_ins != NULL)) stand_ins_forget(ix, c->key);
-        /* The scan will meet a loaded document again if it is invalid, and count it then. */
-        ix->hides_failures = ix->loads && ix->scans && ix->cursor == 0;
+        /* A document that was left out before is not counted again when it is loaded again. */
+        ix->hides_failures = ix->loads && !had && document_is_type(c->type_before);
         index_change(ix, c->key, had ? &e->was : NULL, covered ? &e->now : NULL,
                      covered ? record_expire_ms(c->record) : -1);
         ix->hides_failures = false;
@@ -553,7 +553,7 @@ static const struct cmd_spec rows[] = {
      .syntax = "index-name POSITIVE key [key ...] [NEGATIVE key [key ...]] [K count] [FIELD field] [FILTER query] [RETURN count field [field ...]] [LIMIT offset count]"},
     {.name = "FT.SEARCH", .run_conn = search__run_find, .arity = -3, ASKS, .preset = PRESET_SEARCH, .txn = IN_TXN_INDEX,
      .complexity = "O(N), N the documents that match", .summary = "Finds documents.",
-     .syntax = "index-name query [AS_OF unix-time-milliseconds] [LENIENT] [WITHOUTCOUNT] [NOCONTENT] [WITHSCORES] [WITHSORTKEYS] [INKEYS count key [key ...]] [RETURN count field [AS name] [field ...]] "
+     .syntax = "index-name query [AS_OF unix-time-milliseconds] [LENIENT] [WITHOUTCOUNT] [NOCONTENT] [WITHSCORES [EXPLAINSCORE]] [WITHSORTKEYS] [INKEYS count key [key ...]] [RETURN count field [AS name] [field ...]] "
                "[HIGHLIGHT [FIELDS count field [field ...]] [TAGS open close]] "
                "[SUMMARIZE [FIELDS count field [field ...]] [FRAGS count] [LEN words] [SEPARATOR separator]] "
                "[EXPAND GRAPH [graph] depth] [SORTBY field [ASC | DESC]] [LIMIT offset count] [PARAMS count name value [name value ...]] [DIALECT dialect]"},

@@ -7,7 +7,10 @@
 
 #define FIND_RESULTS_MAX 1000000u
 
+enum { ON_TIMEOUT_FAIL, ON_TIMEOUT_RETURN };
+
 struct search_settings {
+    _Atomic uint32_t on_timeout;
     _Atomic int64_t timeout_ms; /* of queries that name none; 0: never */
     _Atomic int64_t default_dialect;
     _Atomic int64_t max_search_results, max_aggregate_results; /* -1: no limit */

@@ -9,12 +9,12 @@
         .min = lo, .max = hi                                                                       \
     }
 
-NAMES(on_timeout, {"fail", 0}, {"return", 1});
+NAMES(on_timeout, {"fail", ON_TIMEOUT_FAIL}, {"return", ON_TIMEOUT_RETURN});
 
 // clang-format off
 static const struct directive rows[] = {
     SETTING("search-timeout", timeout_ms, "30000", 0, INT32_MAX),
-    CHOICE("search-on-timeout", on_timeout, "fail", TOLD("a query that takes too long is an error")),
+    CHOICE("search-on-timeout", on_timeout, "fail", LIVE, .target = &search_settings.on_timeout),
     SETTING("search-default-dialect", default_dialect, "2", 1, 4),
     SETTING("search-max-search-results", max_search_results, "1000000", -1, INT64_MAX),
     SETTING("search-max-aggregate-results", max_aggregate_results, "-1", -1, INT64_MAX),

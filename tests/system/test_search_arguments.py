@@ -1,4 +1,5 @@
 """The corners of RediSearch's query language, options and steps, and the words of its errors."""
+import math
 import struct
 
 import pytest
@@ -141,14 +142,14 @@ def test_a_cursor_ends_with_the_first_page_that_is_not_full(c):
 
 def test_info_says_why_a_document_was_left_out(c):
     c.call("FT.CREATE", "i", *"SCHEMA n NUMERIC g GEO v VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2".split())
+    c.call("FT.COMPACT", "i")
     for field, value, words in [("n", "many", "Invalid numeric value: 'many'"), ("g", "here", "Invalid geo string"),
                                 ("g", "200,1", "Invalid geo coordinates: 200.000000, 1.000000"),
                                 ("v", struct.pack("f", 1), "Could not add vector with blob size 4 (expected size 8)")]:
         c.pipeline([("DEL", "k"), ("HSET", "k", field, value)])
         assert pairs_of(pairs_of(c.call("FT.INFO", "i"))["Index Errors"])["last indexing error"] == words.encode()
     c.call("DEBUG", "RELOAD")
-    c.call("FT.COMPACT", "i")
-    assert pairs_of(c.call("FT.INFO", "i"))["hash_indexing_failures"] == 1
+    assert pairs_of(c.call("FT.INFO", "i"))["hash_indexing_failures"] == 4
 
 
 def test_commands_that_may_be_repeated(c):
@@ -199,3 +200,54 @@ def test_each_document_and_each_query_may_have_its_own_language(c):
     c.call("DEL", 0, 1, 2)
     info = pairs_of(c.call("FT.INFO", "i"))
     assert (info["num_terms"], info["num_records"], info["offset_vectors_sz_mb"]) == (0, 0, b"0")
+
+
+def test_a_profile_counts_what_each_node_and_stage_has_matched(c):
+    c.call("FT.CREATE", "i", "SCHEMA", "f", "TEXT", "n", "NUMERIC")
+    c.pipeline([("HSET", i, "f", "red moon" if i % 4 else "blue moon", "n", i) for i in range(40)])
+    for kind, steps, stages in [("SEARCH", "LIMIT 0 3", {b"Scorer": 2, b"Index": 11, b"Sorter": 3, b"Loader": 3}),
+                                ("AGGREGATE", "GROUPBY 1 @f LIMIT 0 1", {b"Index": 11, b"Grouper": 2, b"Pager/Limiter": 1})]:
+        parts = {part[0]: part[1:] for part in c.call("FT.PROFILE", "i", kind, "QUERY", "blue | gree* | @n:[1 1]", *steps.split())[1]}
+        tree = parts[b"Iterators profile"][0]
+        assert (tree[1], tree[5], [(kid[1], kid[3], kid[7]) for kid in tree[7:]]) == (
+            b"UNION", 11, [(b"TEXT", b"blue", 10), (b"TEXT", b"gree", 0), (b"NUMERIC", b"1 - 1", 1)])
+        assert {stage[1]: stage[5] for stage in parts[b"Result processors profile"]} == stages
+
+
+def test_an_explanation_adds_up_to_the_score(c):
+    make(c, "TEXT", "red red moon", "red sky", "moons", before="SCORE 0.5 PAYLOAD_FIELD p")
+    c.call("HSET", 0, "p", "load")
+    plain = c.call("FT.SEARCH", "i", "red ~moo*", "WITHSCORES", "WITHPAYLOADS")
+    reply = c.call("FT.SEARCH", "i", "red ~moo*", "WITHSCORES", "WITHPAYLOADS", "EXPLAINSCORE")
+    assert [one[0] if at % 4 == 2 else one for at, one in enumerate(reply)] == plain
+    final, [[_, [red, [_, [moon]]]]] = reply[2][1]
+    shares = [float(text.split(b"(")[1].split()[0]) for text in (red, moon)]
+    assert math.isclose(sum(shares) / 2, float(plain[2]), abs_tol=0.01) and b"Frequency 2" in red and final.endswith(b"document score 0.50")
+    assert reply[6][1][1][0][1][1] == b"Irrelevant token -> score is 0"
+    assert "WITHSCORES" in refused(c, "FT.SEARCH i red EXPLAINSCORE")
+
+
+def test_hamming_ranks_by_the_bits_of_payloads(c):
+    make(c, "TEXT", "a", "b", "c", before="PAYLOAD_FIELD p")
+    c.pipeline([("HSET", i, "p", payload) for i, payload in enumerate([b"\x07\0", b"\1\0", b"\0"])])
+    assert c.call("FT.SEARCH", "i", "*", "SCORER", "HAMMING", "PAYLOAD", b"\0\0", "WITHSCORES", "NOCONTENT") == [3, b"1", b"0.5", b"0", b"0.25", b"2", b"0"]
+
+
+def test_distances_of_doubles_have_all_their_digits(c):
+    make(c, "VECTOR FLAT 6 TYPE FLOAT64 DIM 1 DISTANCE_METRIC L2", *[struct.pack("d", x) for x in (0.1 + 1e-12, 0.1, 5)])
+    for query in ["*=>[KNN 2 @f $v AS d]", "@f:[VECTOR_RANGE 1 $v]=>{$yield_distance_as: d}"]:
+        reply = c.call("FT.SEARCH", "i", query, "PARAMS", 2, "v", bytes(8), "SORTBY", "d", "RETURN", 1, "d")
+        assert (reply[1::2], float(reply[2][1])) == ([b"1", b"0"], 0.1 * 0.1)
+
+
+def test_a_result_is_partial_only_on_request_and_with_a_warning(c):
+    make(c, "TEXT", *[" ".join("moon" for _ in range(60))] * 6000)
+    slow = ("FT.SEARCH", "i", " | ".join(['"moon moon"'] * 500), "SORTBY", "f", "TIMEOUT", 1)
+    c.call("FT.CONFIG", "SET", "ON_TIMEOUT", "RETURN")
+    try:
+        assert "Timeout limit" in refusal(c, *slow)
+        c.call("HELLO", 3)
+        assert b"warning\r\n*1\r\n+Timeout limit was reached" in c.call_raw(*slow)
+    finally:
+        c.call("CONFIG", "SET", "search-on-timeout", "fail")
+    assert "Timeout limit" in refusal(c, *slow)

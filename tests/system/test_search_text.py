@@ -94,8 +94,8 @@ def test_scorers(db):
     for scorer, want in {"TFIDF": (3, 1), "TFIDF.DOCNORM": (1.5, 0.25), "BM25": (1, 1 / 3)}.items():
         found = ft.search(Query("hello|held").with_scores().scorer(scorer)).docs
         assert [d.id for d in found] == ["f:1", "f:0"] and [d.score for d in found] == pytest.approx(want), scorer
-    with pytest.raises(redis.ResponseError, match="No such scorer HAMMING"):
-        ft.search(Query("hello").scorer("HAMMING"))
+    with pytest.raises(redis.ResponseError, match="No such scorer BEST"):
+        ft.search(Query("hello").scorer("BEST"))
 
 
 def test_patterns(db):

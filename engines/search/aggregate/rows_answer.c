@@ -18,6 +18,7 @@ struct making {
     struct asked asked;
     struct aggregate a;
     struct match *match;
+    struct figures figures;
     struct awaited awaited;
     struct rows rows;
     struct groups *groups;
@@ -310,6 +311,8 @@ static bool begin(struct making *m, const struct engine_answer *answer, uint64_t
     if (shared != NULL && shared->kind == STEP_GROUP) m->groups = groups_new(shared, &m->arena);
     if (shared != NULL && shared->kind == STEP_SORT) m->sort = shared;
     if (!plan_repeats(answer->plan)) search_note_use(m->ix, a->find.dialect);
+    if (is_profiled(m->asked.argv) && m->mode != ROWS_OF_KEYS)
+        figures_attach(&m->figures, &a->query, &m->arena);
     a->query.plan = answer->plan;
     a->query.hidden_slots = answer->hidden_slots;
     if (!match_open(m->e->host, m->ix, &a->query, counts, &m->match, &m->why)) return false;
@@ -346,7 +349,7 @@ static void write_rows(void *making)
     const struct step *shared = shared_step(m);
     uint32_t width = m->a.first->count + 1;
     buf_add_byte(m->out, '+');
-    write_total(m->out, m->total + match_skipped(m->match));
+    write_total(m->out, m->total + match_skipped(m->match), false);
     if (m->groups != NULL) {
         for (uint32_t i = 0; i < m->wide.count; i++)
             groups_add(m->groups, m->wide.v[i]);
@@ -368,7 +371,9 @@ static void write_rows(void *making)
 
 static void write_guarded(void *making)
 {
-    run_guarded(making, write_rows, making);
+    struct making *m = making;
+    run_guarded(m, write_rows, m);
+    figures_write(&m->figures, m->out);
 }
 
 /* In slices if it is about many. True: call again. */

@@ -624,6 +624,12 @@ static void keep_nearest(struct result *s, uint32_t k)
     s->total = s->rows.count;
 }
 
+static const char *const stage_names[] = {[STEP_APPLY] = "Projector",
+                                          [STEP_FILTER] = "Filter",
+                                          [STEP_SORT] = "Sorter",
+                                          [STEP_LIMIT] = "Pager/Limiter",
+                                          [STEP_GROUP] = "Grouper"};
+
 static void join_and_run(void *result)
 {
     struct result *s = result;
@@ -638,16 +644,21 @@ static void join_and_run(void *result)
             groups_merge(groups, &r);
         else
             read_rows(s, &r, &s->rows, &s->arena);
+        figures_add(&s->profile.figures, &r);
     }
+    profile_stage(&s->profile, "Index", s->total);
     if (groups != NULL) {
         groups_finish(groups, &s->rows);
         s->total = s->rows.count;
         from = from->next;
+        profile_stage(&s->profile, stage_names[STEP_GROUP], s->total);
     }
     if (s->fused != NULL) add_fused(s);
     if (s->a.is_raw) keep_nearest(s, s->a.query.knn.k > 0 ? s->a.query.knn.k : s->rows.count);
-    for (; from != NULL; from = from->next)
+    for (; from != NULL; from = from->next) {
         if (!step_run(from, &s->rows, &s->total, &s->arena, &s->why)) return;
+        profile_stage(&s->profile, stage_names[from->kind], s->rows.count);
+    }
     int64_t most = search_settings.max_aggregate_results;
     if (!s->a.with_cursor && s->fused == NULL && most >= 0 && s->rows.count > most)
         s->rows.count = (uint32_t)most;
@@ -817,6 +828,8 @@ static void begin(struct call *c, struct result *s)
         load_yields(s);
         ok = aggregate_read(&s->a, s->argv, s->argc, NULL, &s->arena, &s->why);
     }
+    if (ok && s->profile.on)
+        profile_start(&s->profile, s->profile.begin_ns, &s->a.query, &s->arena);
     if (!ok)
         refuse(c, s);
     else if (s->a.query.words > 0 && (s->a.add_scores || match_has_patterns(s->a.query.root)))
@@ -829,7 +842,7 @@ static void repeat_whole(struct call *c, const struct result *s)
 {
     struct result *again = result_new(c, s->argv, s->argc);
     again->db = s->db;
-    again->profile = s->profile;
+    again->profile = (struct profile){.on = s->profile.on, .begin_ns = s->profile.begin_ns};
     again->reads_at_match = true;
     begin(c, again);
 }
@@ -837,7 +850,7 @@ static void repeat_whole(struct call *c, const struct result *s)
 void search__aggregate(struct call *c, bool profiles)
 {
     struct result *s = result_new(c, c->argv, c->argc);
-    profile_start(&s->profile, profiles);
+    if (profiles) s->profile = (struct profile){.on = true, .begin_ns = slice_until(0)};
     begin(c, s);
 }
 

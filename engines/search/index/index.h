@@ -48,9 +48,6 @@ struct failures {
     struct buf error, key;
 };
 
-/* What an empty value of a TEXT field with INDEXEMPTY is indexed as: a word that nobody types. */
-#define EMPTY_TEXT BYTES_LIT("\\\x01")
-
 struct index {
     struct index *next;
     struct engine_host *host;

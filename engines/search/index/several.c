@@ -259,3 +259,38 @@ float field_distance(const union store *s, const struct doc *doc, struct bytes q
     arena_rewind(arena, mark);
     return least;
 }
+
+static double distance_of_doubles(const struct vector_opts *o, struct bytes a, struct bytes b)
+{
+    double apart = 0, product = 0, own_a = 0, own_b = 0, x, y;
+    for (size_t at = 0; at + sizeof x <= a.len && at + sizeof x <= b.len; at += sizeof x) {
+        memcpy(&x, a.data + at, sizeof x);
+        memcpy(&y, b.data + at, sizeof y);
+        apart += (x - y) * (x - y);
+        product += x * y;
+        own_a += x * x;
+        own_b += y * y;
+    }
+    if (o->metric != VECTOR_COSINE) return o->metric == VECTOR_L2 ? apart : 1 - product;
+    double lengths = sqrt(own_a) * sqrt(own_b);
+    return apart == 0 && lengths > 0 ? 0
+           : lengths > 0             ? fmax(1 - product / lengths, 0)
+                                     : (double)NAN;
+}
+
+double field_refine(const union store *s, const struct doc *doc, struct bytes query,
+                    double distance)
+{
+    const struct index *ix = s->owner;
+    const struct field *f = &ix->def->fields[s - ix->stores];
+    if (likely(f->vector.type != VECTOR_FLOAT64) || isnan(distance)) return distance;
+    if (!index_prefetch(ix, doc)) return distance; /* It is on the disk. */
+    struct arena arena;
+    double least = NAN;
+    arena_init(&arena);
+    for (struct bytes one, all = document_field(f, index_hash(ix, doc), &arena);
+         document_next(f, &all, &one);)
+        least = fmin(least, distance_of_doubles(&f->vector, query, one));
+    arena_free(&arena);
+    return isnan(least) ? distance : least;
+}

@@ -23,5 +23,8 @@ void field_search_free(struct field_search *f);
 /* Returns the distance of the document's nearest vector, or NaN if it has none. */
 float field_distance(const union store *s, const struct doc *doc, struct bytes query,
                      struct arena *arena);
+/* Searches measure in floats. For a FLOAT64 field this measures again with all digits, and otherwise returns `distance`. */
+double field_refine(const union store *s, const struct doc *doc, struct bytes query,
+                    double distance);
 
 #endif

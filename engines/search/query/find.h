@@ -17,6 +17,11 @@
 
 /* What a shard returns with each hit. The question of a node of an older version names no mode. */
 enum find_mode { FIND_KEYS, FIND_STAMPS, FIND_FIELDS };
+/* The bits of the byte behind the mode, which older nodes neither write nor read. */
+enum {
+    FIND_UNCOUNTED = 1,
+    FIND_PARTIAL = 2 /* After TIMEOUT, a shard answers with what it has found. */
+};
 
 /* ---- arguments */
 
@@ -28,6 +33,9 @@ struct find {
     bool no_content, with_scores, with_sort_keys, with_payloads, verbatim, no_stop_words;
     bool has_return, in_order, has_slop, has_sparse, descending;
     bool has_as_of, has_limit, lenient, without_count;
+    bool explains_score, with_raw_ids;
+    bool by_hamming; /* SCORER HAMMING, which compares the documents' payloads with `payload` */
+    struct bytes payload;
     int64_t as_of_ms;
     int32_t slop;
     uint32_t offset, count; /* LIMIT */
@@ -132,6 +140,19 @@ MUST_CHECK bool find_sorting(const struct find *f, const struct definition *d,
                              const struct query *q, const struct bytes *yields,
                              uint32_t yields_count, struct sorting *out, struct buf *why);
 
+/* ---- EXPLAINSCORE and SCORER HAMMING (scores.c) */
+
+struct explaining {
+    struct match *match;
+    const struct index *ix;
+    const struct query *query;
+    struct figures *figures;
+};
+/* Appends the explanation of a document's score as a RESP value. */
+void score_explain(const struct explaining *e, const struct doc *doc, struct buf *out);
+double score_by_hamming(const struct index *ix, const struct doc *doc, struct bytes payload,
+                        struct arena *arena);
+
 /* ---- A search that judges given documents instead of finding them (find_answer.c) */
 
 struct finding;
@@ -182,6 +203,7 @@ struct asking {
     struct hybrid *hybrid; /* NULL, or the hybrid query that found `hits`. It is freed with this. */
     bool reads_at_match;   /* Its hits come with their fields. */
     asking_reply *reply;   /* NULL: that of FT.SEARCH */
+    bool is_partial;       /* Some shard has stopped at TIMEOUT. */
     bool names_keys;       /* fields begin with __key */
     bool shows_scores;     /* `yields` are there whatever RETURN says */
     const char *cache_hit; /* a field of each document; NULL: none */

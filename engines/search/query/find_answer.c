@@ -253,6 +253,8 @@ struct finding {
     enum find_mode mode;
     struct showing show;
     bool matched; /* all of them */
+    bool may_be_partial, is_partial;
+    struct figures figures;
     struct paced paced;
     struct buf *out;
 };
@@ -309,9 +311,25 @@ HOT_INLINE struct hit hit_of(struct finding *f, const struct doc *doc, double sc
                       .distance = distance,
                       .stamp = doc->stamp};
     if (f->yields > 0) match_yields(f->match, doc, distance, one.yields);
+    if (f->w.query.knn.k > 0) one.distance = one.yields[0];
+    if (unlikely(f->w.find.by_hamming))
+        one.score = score_by_hamming(f->ix, doc, f->w.find.payload, &f->w.arena);
     if (f->sorting.order.by == BY_NUMBER) one.number = number_of(f, doc, &one);
     if (f->sorting.order.by == BY_TEXT) one.text = text_of(f, doc);
     return one;
+}
+
+static struct bytes fields_of_match(struct finding *f, const struct doc *doc)
+{
+    struct bytes fields = fields_of(&f->show, index_hash(f->ix, doc));
+    if (!f->w.find.explains_score) return fields;
+    struct buf why = {.tag = MEM_EXEC};
+    score_explain(&(struct explaining){f->match, f->ix, &f->w.query, &f->figures}, doc, &why);
+    f->show.shown.len = 0;
+    write_bytes(&f->show.shown, buf_bytes(&why));
+    buf_add_bytes(&f->show.shown, fields);
+    buf_free(&why);
+    return buf_bytes(&f->show.shown);
 }
 
 static void on_match(void *ctx, const struct doc *doc, double score, double distance)
@@ -320,7 +338,7 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
     f->total++;
     struct hit one = hit_of(f, doc, score, distance);
     if (unlikely(f->mode == FIND_FIELDS) && hits_want(&f->hits, &one))
-        one.fields = fields_of(&f->show, index_hash(f->ix, doc));
+        one.fields = fields_of_match(f, doc);
     hits_add(&f->hits, &one);
     raise_bar(f);
 }
@@ -329,6 +347,7 @@ static bool reads_document(void *finding, const struct db_key *key, double score
 {
     struct finding *f = finding;
     const struct field *by = f->sorting.field;
+    if (f->w.find.by_hamming) return true;
     if (by != NULL && f->sorting.yield == 0 && (f->sorting.order.by == BY_TEXT || by->unindexed) &&
         index_labels(f->ix, by) == NULL)
         return true;
@@ -354,7 +373,10 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     w->query.knn.k = read_u32(&w->asked.rest);
     w->query.key_prefix = read_bytes(&w->asked.rest);
     f->mode = w->asked.rest.at < w->asked.rest.end ? *w->asked.rest.at++ : FIND_KEYS;
-    bool is_uncounted = w->asked.rest.at < w->asked.rest.end && *w->asked.rest.at != 0;
+    uint8_t flags = w->asked.rest.at < w->asked.rest.end ? *w->asked.rest.at : 0;
+    f->may_be_partial = flags & FIND_PARTIAL;
+    if (w->find.explains_score || is_profiled(w->asked.argv))
+        figures_attach(&f->figures, &w->query, &w->arena);
     w->query.hidden_slots = a->hidden_slots;
     /* The views of AS_OF share no graph, and so have no seats in the plan. */
     w->query.plan = w->find.has_as_of ? NULL : a->plan;
@@ -372,7 +394,7 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     f->hits.prunes_later = keep > LONG_ITEMS;
     if (order.by == BY_NUMBER && f->sorting.field != NULL)
         match_want_first(f->match, f->sorting.field, order.descending, keep);
-    if (keep > 0 && is_uncounted) match_forgo_count(f->match);
+    if (keep > 0 && (flags & FIND_UNCOUNTED)) match_forgo_count(f->match);
     if (keep == 0) match_skip_up_to(f->match, INFINITY);
     f->versions.began = version_of(f->ix);
     return true;
@@ -388,12 +410,13 @@ static void write_found(void *finding)
     struct finding *f = finding;
     hits_sort(&f->hits);
     buf_add_byte(f->out, '+');
-    write_total(f->out, f->total + match_skipped(f->match));
+    write_total(f->out, f->total + match_skipped(f->match), f->is_partial);
     write_u32(f->out, match_metric(f->match));
     buf_add_byte(f->out, (uint8_t)f->sorting.order.by);
     hits_write(&f->hits, f->mode != FIND_KEYS, f->out);
     write_u64(f->out, f->versions.began);
     write_u64(f->out, f->versions.ended);
+    if (is_profiled(f->w.asked.argv)) figures_write(&f->figures, f->out);
 }
 
 /* True: call again. */
@@ -408,6 +431,9 @@ static bool find_some(struct finding *f, bool may_pace, uint64_t until)
     if (!f->matched) f->versions.ended = version_of(f->ix);
     f->matched = f->matched || !awaited_step(&f->awaited, f->match, until);
     if (f->mode == FIND_FIELDS) end_showing(&f->show);
+    if (!f->matched && f->may_be_partial && match_is_late(f->match) &&
+        strcmp(match_why_late(f->match), ERR_LATE) == 0)
+        f->matched = f->is_partial = true;
     if (!f->matched) return true;
     if (paced_is_running(&f->paced) || f->hits.count > LONG_ITEMS)
         return !may_pace || paced_run(&f->paced, write_found, f, until);

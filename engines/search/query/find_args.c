@@ -98,6 +98,8 @@ static bool read_flag(struct find *f, struct args *a)
         {"WITHSCORES", offsetof(struct find, with_scores)},
         {"WITHSORTKEYS", offsetof(struct find, with_sort_keys)},
         {"WITHPAYLOADS", offsetof(struct find, with_payloads)},
+        {"EXPLAINSCORE", offsetof(struct find, explains_score)},
+        {"WITHRAWIDS", offsetof(struct find, with_raw_ids)},
         {"VERBATIM", offsetof(struct find, verbatim)},
         {"NOSTOPWORDS", offsetof(struct find, no_stop_words)},
         {"INORDER", offsetof(struct find, in_order)},
@@ -212,10 +214,13 @@ static bool read_ignored(struct args *a, struct buf *why)
     return took;
 }
 
-static bool read_scorer(struct find *f, struct args *a, struct buf *why)
+static bool read_scorer(struct find *f, struct args *a, bool has_payload, struct buf *why)
 {
     struct bytes name;
     if (!args_take(a, &name)) return refuse(why, "Bad arguments for SCORER: Expected an argument");
+    f->by_hamming = has_payload && bytes_is(name, "HAMMING");
+    if (f->by_hamming)
+        name = BYTES_LIT("DOCSCORE"); /* Words do not count, and no document is skipped. */
     if (text_scoring_named(name, &f->scoring)) return true;
     buf_addf(why, "No such scorer %.*s", (int)name.len, (const char *)name.data);
     return false;
@@ -227,7 +232,7 @@ bool find_read_common(struct find *f, struct args *a, struct buf *why, bool *too
     if (args_word(a, "VERBATIM")) return f->verbatim = true;
     if (args_word(a, "LENIENT")) return f->lenient = true;
     if (args_word(a, "WITHOUTCOUNT")) return f->without_count = true;
-    if (args_word(a, "SCORER")) return read_scorer(f, a, why);
+    if (args_word(a, "SCORER")) return read_scorer(f, a, false, why);
     if (args_word(a, "LANGUAGE"))
         return (args_take(a, &f->language) && text_knows_language(f->language)) ||
                refuse(why, "No such language");
@@ -285,6 +290,9 @@ bool find_read_option(struct find *f, struct args *a, struct arena *arena, struc
     if (args_word(a, "SORTBY")) return read_sort(f, a, why);
     if (args_word(a, "FILTER")) return read_filter(f, a, arena, why);
     if (args_word(a, "GEOFILTER")) return read_geofilter(f, a, arena, why);
+    if (args_word(a, "PAYLOAD"))
+        return args_take(a, &f->payload) || refuse(why, "Bad arguments: Expected an argument");
+    if (args_word(a, "SCORER")) return read_scorer(f, a, true, why);
     if (args_word(a, "INKEYS")) return read_keys(f, a, arena, why);
     if (args_word(a, "INFIELDS")) return read_list(a, &f->fields, why, "INFIELDS");
     if (args_word(a, "RETURN")) return read_return(f, a, why);
@@ -319,6 +327,11 @@ bool find_read(struct find *f, const struct bytes *argv, uint32_t argc, struct a
         if (!find_read_option(f, &a, arena, why)) return false;
     if (f->has_as_of && (f->has_sparse || f->expand_hops > 0))
         return refuse(why, "ERR AS_OF cannot be combined with SPARSE or EXPAND GRAPH");
+    if (f->explains_score && !f->with_scores)
+        return refuse(why, "EXPLAINSCORE must be accompanied with WITHSCORES");
+    if (f->explains_score && (f->has_as_of || f->has_sparse || f->expand_hops > 0 || f->by_hamming))
+        return refuse(
+            why, "ERR EXPLAINSCORE cannot be combined with AS_OF, SPARSE, EXPAND GRAPH or HAMMING");
     if (f->has_return && f->returns.count == 0) f->no_content = true;
     return true;
 }

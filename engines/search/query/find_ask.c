@@ -129,22 +129,37 @@ void asking_reply_fields(struct reply *r, const struct asking *a, const struct h
     reply_later_done(r, later, pairs);
 }
 
+/* An explanation comes first in the fields of a hit, and is taken off them. */
+static void reply_score(struct reply *r, const struct asking *a, const struct hit *one,
+                        struct bytes *fields)
+{
+    if (a->find.explains_score) reply_array(r, 2);
+    reply_double(r, one->score);
+    if (!a->find.explains_score) return;
+    struct reader in = {fields->data, fields->data + fields->len};
+    reply_raw(r, read_bytes(&in));
+    *fields = bytes_view(in.at, (size_t)(in.end - in.at));
+}
+
 void asking_reply_resp2(struct reply *r, const struct asking *a, const struct bytes *fields,
                         uint32_t more)
 {
     uint8_t proto = r->proto;
     r->proto = 2;
     const struct find *f = &a->find;
-    int64_t each = 1 + f->with_scores + f->with_payloads + f->with_sort_keys + !f->no_content;
+    int64_t each = 1 + f->with_scores + f->with_raw_ids + f->with_payloads + f->with_sort_keys +
+                   !f->no_content;
     reply_array(r, 1 + each * a->hits.count + more);
     reply_i64(r, (int64_t)a->total);
     for (uint32_t i = 0; i < a->hits.count; i++, pace()) {
         const struct hit *one = &a->hits.v[i];
+        struct bytes own = fields != NULL ? fields[i] : BYTES_LIT("");
         reply_bulk(r, one->key);
-        if (f->with_scores) reply_double(r, one->score);
-        if (f->with_payloads) reply_payload(r, fields[i]);
+        if (f->with_scores) reply_score(r, a, one, &own);
+        if (f->with_raw_ids) reply_i64(r, (int64_t)one->place + 1);
+        if (f->with_payloads) reply_payload(r, own);
         if (f->with_sort_keys) reply_sort_key(r, a, one);
-        if (!f->no_content) asking_reply_fields(r, a, one, fields[i]);
+        if (!f->no_content) asking_reply_fields(r, a, one, own);
     }
     r->proto = proto;
 }
@@ -163,16 +178,20 @@ static void reply_maps(struct reply *r, const struct asking *a, const struct byt
     reply_array(r, a->hits.count);
     for (uint32_t i = 0; i < a->hits.count; i++, pace()) {
         const struct hit *one = &a->hits.v[i];
-        reply_map(r, 2 + f->with_scores + f->with_payloads + f->with_sort_keys + !f->no_content);
+        struct bytes own = fields != NULL ? fields[i] : BYTES_LIT("");
+        reply_map(r, 2 + f->with_scores + f->with_raw_ids + f->with_payloads + f->with_sort_keys +
+                         !f->no_content);
         reply_status(r, "id");
         reply_bulk(r, one->key);
         if (f->with_scores) {
             reply_status(r, "score");
-            reply_double(r, one->score);
+            reply_score(r, a, one, &own);
         }
+        if (f->with_raw_ids) reply_status(r, "raw_id");
+        if (f->with_raw_ids) reply_i64(r, (int64_t)one->place + 1);
         if (f->with_payloads) {
             reply_status(r, "payload");
-            reply_payload(r, fields[i]);
+            reply_payload(r, own);
         }
         if (f->with_sort_keys) {
             reply_status(r, "sortkey");
@@ -180,13 +199,14 @@ static void reply_maps(struct reply *r, const struct asking *a, const struct byt
         }
         if (!f->no_content) {
             reply_status(r, "extra_attributes");
-            asking_reply_fields(r, a, one, fields[i]);
+            asking_reply_fields(r, a, one, own);
         }
         reply_status(r, "values");
         reply_array(r, 0);
     }
     reply_status(r, "warning");
-    reply_array(r, 0);
+    reply_array(r, a->is_partial);
+    if (a->is_partial) reply_status(r, ERR_LATE);
 }
 
 static void write_found(struct call *c, const struct asking *a, const struct bytes *fields)
@@ -242,7 +262,7 @@ static void reply_found(struct call *c, struct asking *a, const struct bytes *fi
 
 static bool shows_fields(const struct asking *a)
 {
-    return !a->find.no_content || a->find.with_payloads;
+    return !a->find.no_content || a->find.with_payloads || a->find.explains_score;
 }
 
 /* Replies, leaving out the hits whose fields could not be read. */
@@ -282,6 +302,7 @@ static void join_load(struct call *c, void *arg, const struct bytes *parts, uint
     struct asking *a = arg;
     struct bytes part[ANSWER_PARTS_MAX];
     profile_note(&a->profile, "Loading time");
+    profile_stage(&a->profile, "Loader", a->hits.count);
     if (c->conn == NULL || answers_failed(c, part, parts, count)) {
         asking_free(a);
         return;
@@ -378,15 +399,19 @@ static void collect(void *asking)
     struct reader r[ANSWER_PARTS_MAX];
     for (uint32_t i = 0; i < count; i++) {
         r[i] = (struct reader){parts[i].data, parts[i].data + parts[i].len};
+        a->profile.is_partial = a->is_partial |= total_is_partial(r[i]);
         a->total += read_total(&r[i]);
         a->metric = (enum vector_metric)read_u32(&r[i]);
         a->order.by = (enum order_by) * r[i].at++;
     }
+    profile_stage(&a->profile, "Index", k > 0 && a->total > k ? k : a->total);
     a->order.descending = a->find.descending && a->find.sort_by.len > 0;
     hits_init(&a->hits, k > 0 ? (struct order){.by = BY_DISTANCE} : a->order, k > 0 ? k : wanted);
     for (uint32_t i = 0; i < count; i++)
         hits_read(&a->hits, &r[i], i);
-    if (a->then != NULL) read_versions(a, r, count);
+    if (a->then != NULL || a->profile.on) read_versions(a, r, count);
+    for (uint32_t i = 0; a->profile.on && i < count; i++)
+        figures_add(&a->profile.figures, &r[i]);
     hits_sort(&a->hits);
     if (a->find.without_count && wanted > 0) a->total = a->hits.count;
     if (k > 0) { /* the nearest of all, then in the order that was asked for */
@@ -395,6 +420,7 @@ static void collect(void *asking)
         hits_sort(&a->hits);
     }
     cut(a);
+    profile_stage(&a->profile, "Sorter", a->hits.count);
 }
 
 static void collected(struct call *c, void *asking)
@@ -434,7 +460,11 @@ static void ask_find(struct call *c, struct asking *a, struct bytes counts)
     buf_add_byte(&question, a->reads_at_match && shows_fields(a) && !a->find.has_as_of
                                 ? FIND_FIELDS
                                 : FIND_STAMPS);
-    buf_add_byte(&question, a->find.without_count); /* Older nodes do not read this, and count. */
+    /* Only RESP3 can say that a result is partial. */
+    bool may_be_partial = search_settings.on_timeout == ON_TIMEOUT_RETURN && c->reply->proto == 3 &&
+                          a->then == NULL && a->reply == NULL && a->query.knn.k == 0;
+    buf_add_byte(&question, (a->find.without_count ? FIND_UNCOUNTED : 0) |
+                                (may_be_partial ? FIND_PARTIAL : 0));
     if (a->then != NULL) a->question = copy_bytes(buf_bytes(&question), &a->arena);
     engine_ask(c, &search_engine, buf_bytes(&question), join_find, a);
     buf_free(&question);
@@ -446,6 +476,7 @@ static void counted(struct call *c, void *asking, struct bytes counts)
 {
     struct asking *a = asking;
     profile_note(&a->profile, "Counting time");
+    profile_stage(&a->profile, "Scorer", a->query.words);
     c->conn != NULL ? ask_find(c, a, counts) : give_up(c, a);
 }
 
@@ -492,6 +523,7 @@ struct asking *asking_new(struct call *c, const struct bytes *argv, uint32_t arg
               find_read_query(&a->find, &a->query, &a->arena, &why) && fit_limit(&a->find, &why);
     if (ok) {
         a->yields_count = match_yield_names(&a->query, &a->arena, a->yields);
+        a->reads_at_match = a->find.explains_score;
     } else {
         buf_add_byte(&why, 0);
         reply_error(c->reply, (const char *)why.data);
@@ -512,9 +544,10 @@ void asking_begin(struct call *c, struct asking *a)
 
 void search__find(struct call *c, bool profiles)
 {
+    uint64_t begin_ns = profiles ? slice_until(0) : 0;
     struct asking *a = asking_new(c, c->argv, c->argc);
     if (a == NULL) return;
-    profile_start(&a->profile, profiles);
+    if (profiles) profile_start(&a->profile, begin_ns, &a->query, &a->arena);
     if (a->find.expand_hops > 0) {
         search__expanded_find(c, a);
         return;

@@ -8,6 +8,7 @@
 #include "engines/search/field/docset.h"
 #include "engines/search/index/past.h"
 #include "engines/search/index/several.h"
+#include "engines/search/query/figures.h"
 #include "engines/search/query/find.h"
 #include "engines/search/query/fit.h"
 #include "engines/search/query/plan.h"
@@ -447,7 +448,7 @@ static void look_path(struct match *m, const struct node *n, struct doc_window *
 }
 
 /* Sets the bits, all 0, of those that match. */
-static void eval(struct match *m, struct node *n, struct doc_window *w)
+static void eval_node(struct match *m, struct node *n, struct doc_window *w)
 {
     struct doc_window one = {
         .base = w->base, .scores = w->scores, .among = w->among, .scored = w->scored};
@@ -488,6 +489,13 @@ static void eval(struct match *m, struct node *n, struct doc_window *w)
         look_path(m, n, w);
         return;
     }
+}
+
+static void eval(struct match *m, struct node *n, struct doc_window *w)
+{
+    if (unlikely(n->figures != NULL)) figures_before(n->figures, w);
+    eval_node(m, n, w);
+    if (unlikely(n->figures != NULL)) figures_after(n->figures, w);
 }
 
 /* The first window at or behind base that may have any. */
@@ -1021,9 +1029,13 @@ void match_yields(const struct match *m, const struct doc *doc, double distance,
                   double out[YIELDS_MAX])
 {
     memset(out, 0, YIELDS_MAX * sizeof *out);
-    out[0] = distance;
+    bool is_dense = m->q->knn.k > 0 && m->sparse == NULL;
+    out[0] = is_dense ? field_refine(&m->ix->stores[m->knn_field], doc, m->q->knn.blob, distance)
+                      : distance;
     for (const struct near *n = m->nears; n != NULL; n = n->next)
-        if (n->node->yield > 0) out[n->node->yield - 1] = distance_in(n, doc->number);
+        if (n->node->yield > 0)
+            out[n->node->yield - 1] = field_refine(&m->ix->stores[n->field], doc, n->node->blob,
+                                                   distance_in(n, doc->number));
 }
 
 /* ---- counts of words over all shards */

@@ -1,9 +1,23 @@
+/* FT.PROFILE: runs a query as FT.SEARCH or FT.AGGREGATE does, and reports on it in the shape of
+ * RediSearch 2. It runs on the thread that asked. The times of nodes are sums over all shards. */
 #include "engines/search/question.h"
 
-void profile_start(struct profile *p, bool on)
+void profile_start(struct profile *p, uint64_t begin_ns, struct query *q, struct arena *arena)
 {
-    p->on = on;
-    if (on) p->begin_ns = p->last_ns = clock_mono_ns(&clock_real);
+    *p = (struct profile){.on = true, .begin_ns = begin_ns, .query = q};
+    p->parsed_ns = slice_until(0);
+    p->stages = arena_alloc(arena, PROFILE_STAGES_MAX * sizeof *p->stages);
+    p->stages[0] = (struct profile_stage){0};
+    figures_attach(&p->figures, q, arena);
+    p->last_ns = p->stage_ns = p->prepared_ns = slice_until(0);
+}
+
+void profile_stage(struct profile *p, const char *name, uint64_t rows)
+{
+    if (!p->on || p->stages_count == PROFILE_STAGES_MAX) return;
+    uint64_t now = slice_until(0);
+    p->stages[p->stages_count++] = (struct profile_stage){name, now - p->stage_ns, rows};
+    p->stage_ns = now;
 }
 
 void profile_note(struct profile *p, const char *name)
@@ -33,17 +47,117 @@ static void reply_note(struct reply *r, const char *name, uint64_t ns)
     reply_double(r, (double)ns / 1e6);
 }
 
-/* Milliseconds. */
+/* ---- The tree of the query */
+
+static const char *type_of(const struct node *n)
+{
+    static const char *const types[] = {
+        [NODE_ALL] = "WILDCARD", [NODE_NONE] = "EMPTY",      [NODE_AND] = "INTERSECT",
+        [NODE_OR] = "UNION",     [NODE_NOT] = "NOT",         [NODE_OPTIONAL] = "OPTIONAL",
+        [NODE_WORD] = "TEXT",    [NODE_TAG] = "TAG",         [NODE_RANGE] = "NUMERIC",
+        [NODE_PLACE] = "GEO",    [NODE_SHAPE] = "GEO-SHAPE", [NODE_NEAR] = "VECTOR-RANGE",
+        [NODE_KEYS] = "ID-LIST", [NODE_MISSING] = "MISSING", [NODE_PATH] = "EXISTS"};
+    return types[n->kind];
+}
+
+static void reply_term(struct reply *r, const struct node *n)
+{
+    struct buf text = {.tag = MEM_EXEC};
+    if (n->kind == NODE_RANGE)
+        buf_addf(&text, "%g - %g", n->range.min, n->range.max);
+    else if (n->kind == NODE_PLACE)
+        buf_addf(&text, "%g,%g within %g m", n->longitude, n->latitude, n->radius_m);
+    else
+        buf_add_bytes(&text, n->kind == NODE_WORD ? n->term.text : n->text);
+    reply_status(r, "Term");
+    reply_bulk(r, buf_bytes(&text));
+    buf_free(&text);
+}
+
+static void reply_figures(struct reply *r, uint64_t ns, uint64_t count)
+{
+    reply_status(r, "Time");
+    reply_double(r, (double)ns / 1e6);
+    reply_status(r, "Counter");
+    reply_i64(r, (int64_t)count);
+}
+
+/* RESP2 lists the children behind their label, and RESP3 has an array unless there is always one. */
+static void reply_node(struct reply *r, const struct node *n)
+{
+    bool has_term = n->kind >= NODE_WORD && n->kind <= NODE_SHAPE,
+         has_list = n->kind == NODE_AND || n->kind == NODE_OR;
+    int64_t kids = 0, pairs = has_term ? 5 : 3;
+    for (const struct node *kid = n->kids; kid != NULL; kid = kid->next)
+        kids++;
+    if (r->proto == 3)
+        reply_map(r, pairs + (kids > 0));
+    else
+        reply_array(r, 2 * pairs + (kids > 0) + kids);
+    reply_status(r, "Type");
+    reply_status(r, type_of(n));
+    if (has_term) reply_term(r, n);
+    reply_figures(r, n->figures->ns, n->figures->matches);
+    if (has_term) reply_status(r, "Size");
+    if (has_term) reply_i64(r, (int64_t)n->figures->size);
+    if (kids > 0) reply_status(r, has_list ? "Child iterators" : "Child iterator");
+    if (kids > 0 && has_list && r->proto == 3) reply_array(r, kids);
+    for (const struct node *kid = n->kids; kid != NULL; kid = kid->next)
+        reply_node(r, kid);
+}
+
+static void begin_list(struct reply *r, const char *name, int64_t count)
+{
+    if (r->proto != 3) reply_array(r, 1 + count);
+    reply_status(r, name);
+    if (r->proto == 3) reply_array(r, count);
+}
+
+static void reply_tree(const struct profile *p, struct reply *r)
+{
+    begin_list(r, "Iterators profile", 1);
+    if (p->query->knn.k > 0) {
+        const struct profile_stage *index = p->stages;
+        while (index + 1 < p->stages + p->stages_count && strcmp(index->name, "Index") != 0)
+            index++;
+        reply_map(r, 4);
+        reply_status(r, "Type");
+        reply_status(r, "VECTOR");
+        reply_figures(r, index->ns, index->rows);
+        reply_status(r, "Child iterator");
+    }
+    reply_node(r, p->query->root);
+}
+
+static void reply_warning(const struct profile *p, struct reply *r)
+{
+    if (r->proto != 3) reply_array(r, 1);
+    reply_status(r, "Warning");
+    if (r->proto == 3) reply_status(r, p->is_partial ? ERR_LATE : "None");
+}
+
+/* Times are milliseconds. */
 void profile_end_reply(const struct profile *p, struct reply *r)
 {
     if (!p->on) return;
     if (r->proto == 3) {
         reply_status(r, "Profile");
-        reply_map(r, p->count + 1);
+        reply_map(r, p->count + 6);
     } else {
-        reply_array(r, p->count + 1);
+        reply_array(r, p->count + 6);
     }
-    reply_note(r, "Total profile time", clock_mono_ns(&clock_real) - p->begin_ns);
+    reply_note(r, "Total profile time", slice_until(0) - p->begin_ns);
+    reply_note(r, "Parsing time", p->parsed_ns - p->begin_ns);
+    reply_note(r, "Pipeline creation time", p->prepared_ns - p->parsed_ns);
+    reply_warning(p, r);
+    reply_tree(p, r);
+    begin_list(r, "Result processors profile", p->stages_count);
+    for (const struct profile_stage *s = p->stages; s < p->stages + p->stages_count; s++) {
+        reply_map(r, 3);
+        reply_status(r, "Type");
+        reply_status(r, s->name);
+        reply_figures(r, s->ns, s->rows);
+    }
     for (uint32_t i = 0; i < p->count; i++)
         reply_note(r, p->notes[i].name, p->notes[i].ns);
 }
@@ -64,7 +178,7 @@ void search__run_profile(struct call *c)
     }
     uint32_t argc = a.count - a.at + 2;
     struct bytes *argv = mem_alloc(MEM_EXEC, argc * sizeof *argv);
-    argv[0] = c->argv[0];
+    argv[0] = BYTES_LIT("FT.PROFILE");
     argv[1] = c->argv[1];
     memcpy(argv + 2, a.v + a.at, (argc - 2) * sizeof *argv);
     struct call query = *c;

@@ -96,6 +96,13 @@ static uint8_t peek(const struct parser *p)
     return peek_at(p, p->at);
 }
 
+static bool next_is(const struct parser *p, const char *text)
+{
+    size_t len = strlen(text);
+    return p->len - p->at >= len &&
+           bytes_equal_nocase(bytes_view(p->data + p->at, len), bytes_view(text, len));
+}
+
 static bool is_arrow(const struct parser *p)
 {
     return peek(p) == '=' && peek_at(p, p->at + 1) == '>';
@@ -300,11 +307,17 @@ static struct node *read_fuzzy(struct parser *p, struct args fields)
     for (; peek(p) == '%'; p->at++)
         distance++;
     struct bytes word;
-    if (!read_pattern_word(p, &word) || distance > 3) return syntax(p);
+    if (is_empty_quotes(p) || next_is(p, "\"\""))
+        word = bytes_view(p->data + (p->at += 2), 0);
+    else if (!read_pattern_word(p, &word))
+        return syntax(p);
+    if (distance > 3) return syntax(p);
     for (uint8_t i = 0; i < distance; i++, p->at++)
         if (peek(p) != '%') return syntax(p);
     struct node *n = make_word(p, fields, TEXT_FUZZY, word);
-    if (n != NULL) n->term.distance = distance;
+    if (n == NULL) return NULL;
+    n->term.distance = distance;
+    n->term.skips_empty = p->is_dialect_1;
     return n;
 }
 
@@ -351,13 +364,6 @@ static struct node *read_plain(struct parser *p, struct args fields)
     p->at += open;
     struct node *n = make_word(p, fields, open ? TEXT_PREFIX : TEXT_WORD, word);
     return n == NULL || open || p->data[from] == '$' ? n : or_its_pieces(p, n);
-}
-
-static bool next_is(const struct parser *p, const char *text)
-{
-    size_t len = strlen(text);
-    return p->len - p->at >= len &&
-           bytes_equal_nocase(bytes_view(p->data + p->at, len), bytes_view(text, len));
 }
 
 static struct node *read_missing(struct parser *p, struct args fields)

@@ -61,6 +61,7 @@ struct node {
     struct docset *docs;
     double *scores, *most;
     uint64_t missing_bit;
+    struct node_figures *figures; /* figures.h; NULL unless the query is watched */
 };
 
 struct knn { /* =>[KNN k @field $blob]; k 0: there is none */

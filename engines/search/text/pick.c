@@ -104,14 +104,15 @@ static uint32_t distance_of(const struct text_term *q)
     return q->distance < FUZZY_DISTANCE_MAX ? q->distance : FUZZY_DISTANCE_MAX;
 }
 
-static void pick_fuzzy(struct lexicon_cursor *at, struct bytes like, uint32_t distance,
+static void pick_fuzzy(struct lexicon_cursor *at, struct bytes like, const struct text_term *q,
                        struct picks *out)
 {
-    struct fuzzy *f = fuzzy_new(like, distance);
+    struct fuzzy *f = fuzzy_new(like, distance_of(q));
     struct bytes word;
     for (struct term *term; (term = lexicon_next(at, &word)) != NULL;) {
         uint32_t skip;
-        if (fuzzy_matches(f, word, &skip)) text__pick(out, term);
+        bool is_skipped = q->skips_empty && word.len == 1 && word.data[0] == EMPTY_WORD;
+        if (fuzzy_matches(f, word, &skip) && !is_skipped) text__pick(out, term);
         if (skip != 0) pass(at, bytes_view(word.data, skip));
     }
     fuzzy_free(f);
@@ -166,7 +167,7 @@ static bool pick_pattern(const struct text *t, const struct text_term *q, struct
     lexicon_seek(&t->lexicon, start, &at);
     bool more = step_on(steps, &at);
     if (q->how == TEXT_FUZZY) {
-        pick_fuzzy(&at, pattern, distance_of(q), out);
+        pick_fuzzy(&at, pattern, q, out);
         return more;
     }
     for (struct term *term; (term = lexicon_next_with(&at, part, &word)) != NULL;) {

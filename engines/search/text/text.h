@@ -8,6 +8,9 @@
 #include "shard/base/rc.h"
 
 #define TEXT_FIELDS_MAX 64u
+/* An empty value of a field with INDEXEMPTY is indexed as this character, which nobody types. */
+#define EMPTY_WORD 1
+#define EMPTY_TEXT BYTES_LIT("\\\x01")
 
 struct text_opts {
     const char *language;           /* of its stems: "english" */
@@ -76,8 +79,9 @@ struct text_term {
     int32_t slop;          /* PHRASE: words between, in all; -1: any number */
     struct bytes language; /* of its stems; empty: that of the index */
     bool in_order;
-    bool stems;    /* PHRASE: the words in all their forms */
-    bool no_sound; /* WORD: not what sounds alike, also in a PHONETIC field */
+    bool stems;       /* PHRASE: the words in all their forms */
+    bool skips_empty; /* FUZZY: not the word for empty values, which dialect 1 does not know */
+    bool no_sound;    /* WORD: not what sounds alike, also in a PHONETIC field */
 };
 /* Nothing but stop words and marks: the query is as if it were not there. (A part of it finds nothing.) */
 bool text_is_ignored(const struct text *t, const struct text_term *term);
