@@ -1,14 +1,12 @@
 /* An expression is compiled to postfix order (shunting yard) and run on a stack: no nesting makes either recurse. */
-#include "engines/vset/filter.h"
+#include "engines/vset/filter_priv.h"
 
 #include <ctype.h>
 #include <math.h>
 
-#include "engines/vset/json.h"
 #include "shard/base/num.h"
 
 // clang-format off
-enum op { LITERAL, FIELD, OPEN, NOT, OR, AND, EQ, NE, LE, GE, LT, GT, IN, ADD, SUB, MUL, DIV, MOD, POW };
 static const uint8_t precedence[] = {
     [OR] = 1, [AND] = 2, [EQ] = 3, [NE] = 3, [LE] = 3, [GE] = 3, [LT] = 3, [GT] = 3, [IN] = 3,
     [ADD] = 4, [SUB] = 4, [MUL] = 5, [DIV] = 5, [MOD] = 5, [POW] = 6, [NOT] = 7};
@@ -16,17 +14,6 @@ static const struct { const char *token; enum op op; } binary[] = { /* before th
     {"or", OR}, {"||", OR}, {"and", AND}, {"&&", AND}, {"==", EQ}, {"!=", NE}, {"<=", LE}, {">=", GE}, {"<", LT},
     {">", GT}, {"in", IN}, {"+", ADD}, {"-", SUB}, {"**", POW}, {"*", MUL}, {"/", DIV}, {"%", MOD}};
 // clang-format on
-
-struct step {
-    enum op op;
-    struct json_value value; /* LITERAL; FIELD: its name */
-};
-struct vset_filter {
-    struct arena *arena;
-    struct json_value *stack;
-    uint32_t count;
-    struct step steps[];
-};
 
 /* ---- compiling */
 
@@ -111,7 +98,7 @@ struct vset_filter *vset_filter_compile(struct bytes text, struct arena *arena,
 
 /* ---- running */
 
-static double to_number(const struct json_value *v)
+double vset_filter_number(const struct json_value *v)
 {
     double number;
     if (v->kind == JSON_NUMBER) return v->number;
@@ -128,7 +115,7 @@ static bool equal(const struct json_value *a, const struct json_value *b)
 {
     if (a->kind == JSON_STRING && b->kind == JSON_STRING) return bytes_equal(a->string, b->string);
     if (a->kind == JSON_NULL || b->kind == JSON_NULL) return a->kind == b->kind;
-    return to_number(a) == to_number(b);
+    return vset_filter_number(a) == vset_filter_number(b);
 }
 
 static bool is_in(const struct json_value *a, const struct json_value *b)
@@ -150,17 +137,17 @@ static double combine(enum op op, const struct json_value *a, const struct json_
     case EQ: return equal(a, b);
     case NE: return !equal(a, b);
     case IN: return is_in(a, b);
-    case LE: return to_number(a) <= to_number(b);
-    case GE: return to_number(a) >= to_number(b);
-    case LT: return to_number(a) < to_number(b);
-    case GT: return to_number(a) > to_number(b);
-    case ADD: return to_number(a) + to_number(b);
-    case SUB: return to_number(a) - to_number(b);
-    case MUL: return to_number(a) * to_number(b);
-    case DIV: return to_number(a) / to_number(b);
+    case LE: return vset_filter_number(a) <= vset_filter_number(b);
+    case GE: return vset_filter_number(a) >= vset_filter_number(b);
+    case LT: return vset_filter_number(a) < vset_filter_number(b);
+    case GT: return vset_filter_number(a) > vset_filter_number(b);
+    case ADD: return vset_filter_number(a) + vset_filter_number(b);
+    case SUB: return vset_filter_number(a) - vset_filter_number(b);
+    case MUL: return vset_filter_number(a) * vset_filter_number(b);
+    case DIV: return vset_filter_number(a) / vset_filter_number(b);
     case MOD:
-        return fmod(to_number(a), to_number(b));
-    default: return pow(to_number(a), to_number(b));
+        return fmod(vset_filter_number(a), vset_filter_number(b));
+    default: return pow(vset_filter_number(a), vset_filter_number(b));
     }
     // clang-format on
 }

@@ -170,15 +170,27 @@ bool json_read(struct json_reader *r, struct json_value *out)
     return take_byte(r, ']');
 }
 
+static bool read_name(struct json_reader *r, struct bytes *out)
+{
+    return json_peek(r) == '"' && read_string(r, out) && take_byte(r, ':');
+}
+
+bool json_first_field(struct json_reader *r, struct bytes *name_out)
+{
+    (void)json_take(r, "\xef\xbb\xbf"); /* the byte order mark of a file */
+    return take_byte(r, '{') && read_name(r, name_out);
+}
+
+bool json_next_field(struct json_reader *r, struct bytes *name_out)
+{
+    return skip_value(r) && take_byte(r, ',') && read_name(r, name_out);
+}
+
 bool json_field(struct bytes object, struct bytes name, struct arena *arena, struct json_value *out)
 {
     struct json_reader r = {.at = object.data, .end = object.data + object.len, .arena = arena};
     struct bytes field;
-    (void)json_take(&r, "\xef\xbb\xbf"); /* the byte order mark of a file */
-    if (!take_byte(&r, '{')) return false;
-    do {
-        if (json_peek(&r) != '"' || !read_string(&r, &field) || !take_byte(&r, ':')) return false;
+    for (bool more = json_first_field(&r, &field); more; more = json_next_field(&r, &field))
         if (bytes_equal(field, name)) return json_read(&r, out);
-    } while (skip_value(&r) && take_byte(&r, ','));
     return false;
 }

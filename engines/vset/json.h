@@ -32,6 +32,10 @@ int json_peek(struct json_reader *r);
 bool json_take(struct json_reader *r, const char *token);
 /* A scalar, or the scalars of a list. False: anything else. */
 MUST_CHECK bool json_read(struct json_reader *r, struct json_value *out);
+/* These two walk the fields of an object. Each leaves the reader before the field's value, where the next one expects it.
+ * False: there is no further field. */
+MUST_CHECK bool json_first_field(struct json_reader *r, struct bytes *name_out);
+MUST_CHECK bool json_next_field(struct json_reader *r, struct bytes *name_out);
 /* False: no object, no such field, or json_read() refuses it. */
 MUST_CHECK bool json_field(struct bytes object, struct bytes name, struct arena *arena,
                            struct json_value *out);

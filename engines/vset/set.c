@@ -2,9 +2,10 @@
 
 #include "engines/search/vector/saved.h"
 #include "engines/vset/links.h"
+#include "engines/vset/narrow.h"
 #include "shard/base/assert.h"
 
-#define ELEMENTS_MAX (1u << 29)
+#define ELEMENTS_MAX (1u << VSET_NUMBER_BITS)
 #define UNINDEXED_MAX 256u /* a scan of so many costs no more than a search */
 #define PUTS_PER_SLICE 8u
 #define CODED_DIM_MIN 33u /* shorter vectors lie too close together for codes of 4 bits */
@@ -124,7 +125,8 @@ static void drop_attributes(struct vset *s, struct vset_element *e)
     s->with_attributes--;
 }
 
-bool vset_try_set_attributes(struct vset *s, struct vset_element *e, struct bytes text)
+/* Overwrites the element's pointer, unless it fails. */
+static bool try_copy_attributes(struct vset *s, struct vset_element *e, struct bytes text)
 {
     uint8_t *copy = NULL;
     if (text.len > 0) {
@@ -133,9 +135,42 @@ bool vset_try_set_attributes(struct vset *s, struct vset_element *e, struct byte
         memcpy(copy, text.data, text.len);
         s->with_attributes++;
     }
-    drop_attributes(s, e);
     e->attributes = copy;
     e->attributes_len = (uint32_t)text.len;
+    return true;
+}
+
+static void reindex_attributes(struct vset *s, uint32_t number, struct bytes old, struct bytes now)
+{
+    if (s->fields == NULL || (old.len == now.len && (old.len == 0 || bytes_equal(old, now))))
+        return;
+    vset_fields_change(s->fields, number, old, false);
+    vset_fields_change(s->fields, number, now, true);
+    vset_narrow_note_change(s, number);
+}
+
+/* Makes the index of attributes when the set first needs one. The set is then still small, or `changed` is the only element
+ * that has any. */
+static void begin_fields(struct vset *s, const struct vset_element *changed)
+{
+    if (s->fields != NULL || s->with_attributes == 0 || s->slots_count <= UNINDEXED_MAX) return;
+    s->fields = mem_zalloc(MEM_ENGINE, sizeof *s->fields);
+    if (s->with_attributes == 1 && changed->attributes != NULL) {
+        vset_fields_change(s->fields, changed->number, vset_attributes(changed), true);
+        return;
+    }
+    for (uint32_t i = 0; i < s->slots_count; i++)
+        if (vset_at(s, i) != NULL)
+            vset_fields_change(s->fields, i, vset_attributes(vset_at(s, i)), true);
+}
+
+bool vset_try_set_attributes(struct vset *s, struct vset_element *e, struct bytes text)
+{
+    struct vset_element old = *e;
+    if (!try_copy_attributes(s, e, text)) return false;
+    reindex_attributes(s, e->number, vset_attributes(&old), vset_attributes(e));
+    drop_attributes(s, &old);
+    begin_fields(s, e);
     return true;
 }
 
@@ -197,7 +232,6 @@ static bool replace(struct vset *s, struct vset_element *old, struct vset_elemen
     if (moves && e->number < s->indexed && !index_put(s, e->number, &e->vector)) return false;
     bool replaced = bptree_try_move(&s->names, 0, old, 0, e, vset_name);
     assert(replaced); /* the score stays */
-    element_free(s, old);
     return true;
 }
 
@@ -206,12 +240,16 @@ bool vset_try_put(struct vset *s, struct vset_element *e, struct bytes name,
 {
     struct vset_element *fresh = element_try_new(s, name, vector);
     if (fresh == NULL) return false;
-    if (!vset_try_set_attributes(s, fresh, attributes) ||
+    if (!try_copy_attributes(s, fresh, attributes) ||
         !(e != NULL ? replace(s, e, fresh) : insert(s, fresh))) {
         element_free(s, fresh);
         return false;
     }
     s->slots[fresh->number] = (uintptr_t)fresh;
+    reindex_attributes(s, fresh->number, e != NULL ? vset_attributes(e) : BYTES_LIT(""),
+                       vset_attributes(fresh));
+    if (e != NULL) element_free(s, e);
+    begin_fields(s, fresh);
     return true;
 }
 
@@ -221,6 +259,7 @@ void vset_remove(struct vset *s, struct vset_element *e)
     bptree_remove(&s->names, 0, e, vset_name);
     s->slots[e->number] = (uintptr_t)s->first_free << 1 | 1;
     s->first_free = e->number + 1;
+    reindex_attributes(s, e->number, vset_attributes(e), BYTES_LIT(""));
     element_free(s, e);
 }
 
@@ -242,6 +281,9 @@ bool vset_free_slice(struct engine_value *v, uint32_t max)
         s->readers->stop(s->readers);
     if (s->index != NULL && !vectors_free_slice(s->index, &s->index_freed, max)) return false;
     s->index = NULL;
+    if (s->fields != NULL && !vset_fields_free_slice(s->fields, max)) return false;
+    if (s->fields != NULL) mem_free(MEM_ENGINE, s->fields, sizeof *s->fields);
+    s->fields = NULL;
     if (!bptree_free_slice(&s->names, max)) return false;
     while (s->slots_count > 0) {
         if (max-- == 0) return false;
@@ -259,7 +301,8 @@ size_t vset_bytes(const struct engine_value *v)
 {
     const struct vset *s = vset_of(v);
     return sizeof *s + s->elements_bytes + s->names.bytes + s->slots_cap * sizeof *s->slots +
-           (s->index != NULL ? vectors_bytes(s->index) : 0);
+           (s->index != NULL ? vectors_bytes(s->index) : 0) +
+           (s->fields != NULL ? sizeof *s->fields + s->fields->tree_bytes : 0);
 }
 
 bool vset_check(const struct engine_value *v)

@@ -6,6 +6,7 @@
 
 #include "engines/search/vector/inspect.h"
 #include "engines/vset/embedding.h"
+#include "engines/vset/fields.h"
 #include "shard/ds/bptree.h"
 #include "shard/types/engine_value.h"
 
@@ -30,9 +31,11 @@ struct vset {
     struct bptree names;
     uintptr_t *slots; /* by number: an element, or (odd) a link in the list of free numbers */
     uint32_t slots_count, slots_cap;
-    uint32_t first_free;   /* its number + 1; 0: none */
-    struct vectors *index; /* NULL: the set has always been small */
-    struct buf signs;      /* room for vset_index_source() */
+    uint32_t first_free;        /* its number + 1; 0: none */
+    struct vectors *index;      /* NULL: the set has always been small */
+    struct buf signs;           /* room for vset_index_source() */
+    struct vset_fields *fields; /* NULL until a set that is not small has attributes. */
+    struct vset_narrowing *narrowings;
     struct vset_reader *readers;
     uint32_t indexed, index_freed;
     uint32_t epoch; /* how often it was frozen */

@@ -1,6 +1,7 @@
 /* engines/vset/similar.c: one search of a set, in slices on its shard. The index names candidates; the stored vectors rank them. A
- * filter reads JSON, which costs far more than comparing codes, so it is run on candidates only: if too few pass, the index is asked
- * for more, and at last all elements are scanned. */
+ * filter reads JSON, which costs far more than comparing codes, so it is run on candidates only. If the index of attributes shows that few
+ * elements can pass, or if too few candidates do, the search is narrowed to those elements (narrow.h). If still too few pass, the index is
+ * asked for more, and at last all elements that are left are scanned. */
 #include "engines/vset/similar.h"
 
 #include "shard/base/clock.h"
@@ -8,6 +9,9 @@
 #define CANDIDATES_MIN 64u
 #define SCAN_SHARE 8u           /* finding more than one in so many costs as much as a scan */
 #define FILTER_SCAN_MAX 100000u /* elements: a larger set is scanned only if FILTER-EF asks */
+#define NARROW_SHARE                                                                               \
+    16u /* A filter that lets at most one in so many pass is narrowed from the start. */
+#define NARROW_SCAN_MAX 1024u /* So many elements are compared exactly. */
 #define FILTER_EFFORT_MIN 4096u
 #define AHEAD 8u /* elements that are prefetched */
 #define STEP_US 25u
@@ -60,12 +64,18 @@ static uint64_t first_candidates(const struct vset_search *s)
     return larger(2 * needed_of(s), s->query->ef > 0 ? (uint64_t)s->query->ef : CANDIDATES_MIN);
 }
 
+/* How many elements a scan would look at. */
+static uint64_t elements_left(const struct vset_search *s)
+{
+    return s->allowed.bits != NULL ? s->allowed.count : s->set->names.count;
+}
+
 /* The most candidates that are tried. */
 static uint64_t effort_of(const struct vset_search *s)
 {
     if (s->query->filter == NULL) return UINT64_MAX;
     if (s->query->filter_ef > 0) return (uint64_t)s->query->filter_ef;
-    return s->set->names.count <= FILTER_SCAN_MAX
+    return elements_left(s) <= FILTER_SCAN_MAX
                ? UINT64_MAX
                : larger(FILTER_EFFORT_MIN, 100 * (uint64_t)s->best.want);
 }
@@ -81,6 +91,9 @@ static struct vector_query index_query(struct vset_search *s)
     return (struct vector_query){.blob = vset_index_blob(s->set, &s->query->vector, &s->room),
                                  .k = index_rescores(s) ? s->best.want : (uint32_t)s->candidates,
                                  .ef = (uint32_t)s->candidates,
+                                 .only = s->allowed.bits,
+                                 .docs_max = s->allowed.size,
+                                 .only_count = s->allowed.count,
                                  .blob_of = index_rescores(s) ? vset_index_source : NULL,
                                  .ctx = s->set,
                                  .plan = s->plan};
@@ -109,8 +122,14 @@ static void begin_round(struct vset_search *s, uint64_t candidates)
     s->at = s->passed = s->best.count = 0;
     s->stage = SEARCH_ASKS;
     if (s->query->exact || s->set->index == NULL ||
-        candidates * SCAN_SHARE >= vectors_count(s->set->index))
+        candidates * SCAN_SHARE >= smaller(elements_left(s), vectors_count(s->set->index)) ||
+        (s->allowed.bits != NULL && elements_left(s) <= NARROW_SCAN_MAX))
         begin_scan(s, 0);
+}
+
+static void narrow(struct vset_search *s)
+{
+    if (!vset_narrow_step(&s->allowed, s->set)) begin_round(s, first_candidates(s));
 }
 
 static void ask(struct vset_search *s)
@@ -151,15 +170,33 @@ static void rank(struct vset_search *s)
         begin_scan(s, s->passed > 0 ? s->indexed : 0);
     else if (s->passed >= needed || s->candidates >= effort_of(s))
         begin_scan(s, s->indexed);
+    else if (s->allowed.term != NULL)
+        s->stage = SEARCH_NARROWS;
     else
         begin_round(s, smaller(effort_of(s), 2 * s->candidates * needed / (s->passed + 1)));
+}
+
+/* Moves the scan to the next element that may pass. False: it has only come nearer to one. */
+static bool skip_excluded(struct vset_search *s)
+{
+    const struct vset_narrowing *n = &s->allowed;
+    for (uint32_t words = 0; n->bits != NULL && s->at < n->size; words++) {
+        uint64_t bits = n->bits[s->at / 64] >> s->at % 64;
+        if (bits != 0) {
+            s->at += (uint32_t)__builtin_ctzll(bits);
+            return true;
+        }
+        s->at = (uint32_t)smaller((s->at | 63) + 1, n->size);
+        if (words == 4096) return false;
+    }
+    return s->at < s->set->slots_count;
 }
 
 static void scan(struct vset_search *s)
 {
     const struct vset *set = s->set;
     for (uint32_t left = at_once(s); s->at < set->slots_count; s->at++) {
-        if (left-- == 0) return;
+        if (left-- == 0 || !skip_excluded(s)) return;
         if (s->at + AHEAD < set->slots_count) __builtin_prefetch(vset_at(set, s->at + AHEAD));
         (void)consider(s, s->at);
     }
@@ -175,13 +212,19 @@ void vset_search_begin(struct vset_search *s, struct vset *set, const struct vse
     s->room.tag = MEM_ENGINE;
     s->best.want = (uint32_t)smaller((uint64_t)q->count, set->names.count);
     begin_round(s, first_candidates(s));
+    if (q->filter != NULL && vset_narrow_plan(&s->allowed, set, q->filter) &&
+        (s->stage == SEARCH_SCANS ||
+         s->allowed.count <= larger(NARROW_SCAN_MAX, set->names.count / NARROW_SHARE)))
+        s->stage = SEARCH_NARROWS;
 }
 
 bool vset_search_step(struct vset_search *s, uint32_t budget_us)
 {
     uint64_t began = clock_ticks();
     while (s->stage != SEARCH_IS_DONE) {
-        if (s->stage == SEARCH_ASKS)
+        if (s->stage == SEARCH_NARROWS)
+            narrow(s);
+        else if (s->stage == SEARCH_ASKS)
             ask(s);
         else if (s->stage == SEARCH_RANKS)
             rank(s);
@@ -211,6 +254,7 @@ bool vset_search_is_current(const struct vset_search *s)
 void vset_search_end(struct vset_search *s)
 {
     end_round(s);
+    vset_narrow_end(&s->allowed);
     buf_free(&s->room);
     nearest_free(&s->best);
     *s = (struct vset_search){.set = NULL};

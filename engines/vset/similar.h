@@ -4,8 +4,7 @@
 
 #include "engines/search/vector/nearest.h"
 #include "engines/search/vector/team.h"
-#include "engines/vset/filter.h"
-#include "engines/vset/set.h"
+#include "engines/vset/narrow.h"
 
 struct vset_query {
     struct embedding vector;
@@ -19,11 +18,12 @@ struct vset_search {
     struct vset *set;
     const struct vset_query *query;
     struct nearest best; /* At the end: near_key(distance, element number), the nearest first. */
-    enum { SEARCH_ASKS, SEARCH_RANKS, SEARCH_SCANS, SEARCH_IS_DONE } stage;
+    enum { SEARCH_NARROWS, SEARCH_ASKS, SEARCH_RANKS, SEARCH_SCANS, SEARCH_IS_DONE } stage;
     uint32_t indexed; /* The index had the elements below this number at the start. */
     uint32_t at, passed;
     bool has_lost; /* A hit of the index was changed before it was ranked. */
     uint64_t candidates;
+    struct vset_narrowing allowed; /* If it has bits, no other elements can pass the filter. */
     struct buf room;
     struct vector_plan *plan;
     struct vector_search *search;

@@ -328,3 +328,52 @@ def test_the_first_format_still_opens(tmp_path, form, appendonly):
         assert c.call("VSIM", "int8", "VALUES", 2, 0, 1, "WITHSCORES", "WITHATTRIBS") == {b"a": [1, b'{"n":1}']}
         assert c.call("VEMB", "bin", "a") == [1, -1]
         assert c.call("VEMB", "reduced", "a") == pytest.approx([5, -1])
+
+
+VALUES = [0, 1, -1, 2.5, 7, 16777216, 16777217, 1e300, -1e-300, "", "0", "7", "a", "ab", "é", None, True, [], [7, "a"], ["7", 0, 0],
+          list(range(70)), {"a": 1}]
+FIELDS = ["a", "b", "n" * 70]
+
+
+def some_attributes(rng):
+    """The last of the 40 rare fields find no place in the index."""
+    return json.dumps({name: rng.choice(VALUES) for name in [*FIELDS, f"rare{rng.randrange(40)}"] if rng.random() < 0.8})
+
+
+def some_filter(rng, depth=2):
+    if depth > 0 and rng.random() < 0.6:
+        return f"({some_filter(rng, depth - 1)} {rng.choice(['and', 'or'])} {some_filter(rng, depth - 1)})"
+    field, literal = "." + rng.choice(FIELDS * 3 + ["a"] * 5 + [f"rare{rng.randrange(41)}"]), json.dumps(rng.choice(VALUES[:-1]))
+    op = rng.choice(["==", "==", "!=", "<", "<=", ">", ">=", "in", "in"])
+    return rng.choice([f"{field} {op} {literal}", f"{literal} {op} {field}"] * 3 + [field, f"!{field}", f"{field} + 1 {op} {literal}"])
+
+
+def test_the_index_of_attributes_loses_no_element(c):
+    """Sets of up to 256 elements have no such index, so two of them tell what the large one must find."""
+    rng = random.Random(5)
+    for changes in range(400), rng.sample(range(400), 200), rng.sample(range(400), 200):
+        for n in changes:
+            add = ("VADD", "FP32", blob(n, 4), n, "SETATTR", some_attributes(rng))
+            verb, *words = add if len(changes) == 400 else rng.choice([add, ("VREM", n), ("VSETATTR", n, rng.choice(["", add[-1]]))])
+            c.pipeline([(verb, key, *words) for key in ("all", f"half{n % 2}")])
+        for text in [some_filter(rng) for _ in range(400)]:
+            found, *halves = c.pipeline([("VSIM", key, "FP32", blob(0, 4), "COUNT", 400, "FILTER", text) for key in ("all", "half0", "half1")])
+            assert sorted(found) == sorted(halves[0] + halves[1]), text
+
+
+def test_a_narrow_filter_needs_no_effort(c):
+    c.pipeline([("VADD", "k", "FP32", blob(i, 8), i, "SETATTR", f'{{"n": {i}}}', "M", 4, "EF", 20) for i in range(4000)])
+    until(lambda: c.call("VINFO", "k")[b"indexed"] == 4000)
+    assert sorted(c.call("VSIM", "k", "ELE", 0, "FILTER", ".n > 3996 or .n in [5, 6]", "FILTER-EF", 1)) == [b"3997", b"3998", b"3999", b"5", b"6"]
+    wide = ("FILTER", ".n >= 1000 and .n < 2500 and .n % 500 == 499")
+    assert c.call("VSIM", "k", "ELE", 0, "COUNT", 3, *wide) == c.call("VSIM", "k", "ELE", 0, "TRUTH", *wide) != []
+
+
+def test_the_index_of_attributes_counts_as_the_sets_memory(c):
+    """Both texts are equally long, but the second is no JSON, and so it has no entries."""
+    c.pipeline([("VADD", "k", "FP32", blob(i, 4), i, "SETATTR", '{"a": 1, "b": 2, "c": 3}') for i in range(1000)])
+    until(lambda: c.call("VINFO", "k")[b"indexed"] == 1000)
+    c.call("VSETATTR", "k", 0, "")  # A write has the set measured again.
+    with_entries = c.call("MEMORY", "USAGE", "k")
+    c.pipeline([("VSETATTR", "k", i, '["a": 1, "b": 2, "c": 3]') for i in range(1, 1000)])
+    assert with_entries - c.call("MEMORY", "USAGE", "k") >= 3 * 999 * 16
