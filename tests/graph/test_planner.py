@@ -32,6 +32,10 @@ def most_rows(g, query):
     "MATCH (p:P) WITH p AS q ORDER BY q.mail DESC LIMIT 3 RETURN q.id",
     "MATCH (p:P) WHERE p.mail < 'm5' AND p.id % 2 = 0 RETURN p.mail ORDER BY p.mail DESC LIMIT 7",
     "MATCH (p:P)-[f:F]->() WHERE f.at > 100 RETURN f.at ORDER BY f.at LIMIT 5",
+    "MATCH (p:P)-[f:F]-() RETURN f.at, p.id ORDER BY f.at DESC, p.id LIMIT 5",
+    "MATCH (p:P) WHERE p.mail STARTS WITH 'm1' RETURN p.mail ORDER BY p.mail DESC LIMIT 3",
+    "MATCH (p) RETURN p.mail ORDER BY id(p) SKIP 3 LIMIT 10",
+    "MATCH (p:P) WHERE id(p) > 700 RETURN id(p) AS id ORDER BY id LIMIT 10",
     "MATCH (p:P) WHERE p.id = 5 OR p.mail = 'm77' OR (p.born = 3 AND p.id > 9) OR id(p) = 5 RETURN p.id ORDER BY p.id",
     "MATCH (p:P) WHERE p.id IN [1, 2] OR p.mail STARTS WITH 'm140' OR p.id > 1490 RETURN p.id ORDER BY p.id",
     "MATCH (p) WHERE id(p) >= 500.5 AND id(p) < 510 RETURN p.id ORDER BY p.id",
@@ -51,6 +55,26 @@ def test_an_order_over_mixed_and_missing_values(people):
         for skip in range(0, COUNT + 100, 97):
             query = f"MATCH (p:P) RETURN p.mixed, p.id ORDER BY p.mixed {order}, p.id SKIP {skip} LIMIT 9"
             assert people.rows(query) == people.rows(query, "--no-optimizer"), query
+
+
+def test_an_order_over_edges_that_lack_the_key(people):
+    people.rows("MATCH ()-[f:F]->(h) WHERE id(f) % 200 = 0 SET f.at = null CREATE (h)-[:G]->(h)")
+    for order, skip in ("DESC", 0), ("ASC", COUNT - 20):
+        query = f"MATCH ()-[f:F]->() RETURN f.at, id(f) ORDER BY f.at {order}, id(f) SKIP {skip} LIMIT 30"
+        assert people.rows(query) == people.rows(query, "--no-optimizer"), query
+
+
+def test_further_best_paths_are_searched_from_both_ends(g):
+    """The target has one way in, so most branches are empty. A search from the start alone would hold the whole graph to learn that."""
+    g.rows("UNWIND range(0, 29999) AS i CREATE ()")
+    g.rows("MATCH (a) UNWIND [1, 2, 3] AS j MATCH (b) WHERE id(b) = (id(a) * 3 + j) % 30000 CREATE (a)-[:R {w: 1 + id(a) % 7 + j}]->(b)")
+    g.rows("MATCH (a) WHERE id(a) = 17777 CREATE (a)-[:R]->()-[:R]->(:End)")
+    g.client.call("GRAPH.CONFIG", "SET", "QUERY_MEM_CAPACITY", 2 << 20)
+    try:
+        assert g.rows("MATCH (s), (t:End) WHERE id(s) = 5 CALL algo.SPpaths({sourceNode: s, targetNode: t, weightProp: 'w', pathCount: 2}) "
+                      "YIELD path RETURN count(DISTINCT path)") == [[2]]
+    finally:
+        g.client.call("GRAPH.CONFIG", "SET", "QUERY_MEM_CAPACITY", 1 << 30)
 
 
 @pytest.mark.parametrize("extra", ["", ", null"])

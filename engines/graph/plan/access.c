@@ -220,14 +220,15 @@ struct access plan__access(const struct builder *b, const struct element *e, boo
     return best;
 }
 
-/* The property of `v` that the clause sorts by first, itself or as a column; NULL: it is something else. */
-static const struct name *first_sort_key(const struct clause *c, const struct variable *v)
+/* What the clause sorts by first, itself or as a column, if that is a property or the id of `v`. Otherwise NULL. */
+static const struct expr *first_sort_key(const struct clause *c, const struct variable *v)
 {
     const struct expr *key = c->order.at[0].expr;
     for (uint32_t i = 0; i < c->items.count; i++)
         if (expr_is(c->order.at[0].expr, c->items.at[i].variable)) key = c->items.at[i].expr;
-    bool is_property = key->kind == EXPR_PROPERTY && key->args.at[0]->kind == EXPR_VARIABLE;
-    return is_property && key->args.at[0]->variable->origin == v->origin ? key->name : NULL;
+    if (key->kind != EXPR_PROPERTY && !expr_calls(key, "id")) return NULL;
+    const struct expr *subject = key->args.at[0];
+    return subject->kind == EXPR_VARIABLE && subject->variable->origin == v->origin ? key : NULL;
 }
 
 bool plan__order(const struct planner *p, const struct clause *next, struct access *a)
@@ -236,12 +237,17 @@ bool plan__order(const struct planner *p, const struct clause *next, struct acce
         next->aggregates.count > 0 || p->plan->no_optimizer)
         return false;
     struct seek s = a->seek;
-    s.key = first_sort_key(next, s.variable);
-    bool is_range = (a->type == &op_index_scan || a->type == &op_edge_index_scan) &&
-                    s.key == a->seek.key && (s.low != NULL || s.high != NULL);
-    if (s.key == NULL || !(is_range || a->type == &op_label_scan) || !has_index(p, &s))
-        return false;
+    const struct expr *key = first_sort_key(next, s.variable);
+    if (key == NULL) return false;
     s.descending = next->order.at[0].descending;
+    if (key->kind != EXPR_PROPERTY) /* These scans go by rising ids. */
+        return !s.descending &&
+               (a->type == &op_all_scan || a->type == &op_label_scan || a->type == &op_id_range);
+    s.key = key->name;
+    bool is_range = (a->type == &op_index_scan || a->type == &op_edge_index_scan) &&
+                    s.key == a->seek.key && (s.low != NULL || s.high != NULL || s.prefix != NULL);
+    bool is_whole = a->type == (s.edges ? NULL : &op_label_scan);
+    if (!(is_range || is_whole) || !has_index(p, &s)) return false;
     a->type = &op_ordered_scan;
     a->seek = s;
     return true;

@@ -8,7 +8,8 @@
 
 #define PATTERN_NODES_MAX 2000 /* planning is quadratic */
 #define HOPS_GUESSED 4         /* of a path without an upper bound */
-#define ROW_COST 8             /* of a row that goes on, against an entity that is only looked at */
+#define FEW_NODES_SHARE 0.06 /* A scan that keeps a smaller share of the nodes is a narrow start. */
+#define ROW_COST 8           /* of a row that goes on, against an entity that is only looked at */
 
 /* A relationship of the pattern with its ends. */
 struct segment {
@@ -313,6 +314,25 @@ static void consider_start(const struct matcher *m, const struct element *e, boo
     plan__keep_cheaper(m->p, best, a);
 }
 
+/* Makes the start one that gives rows in the order that the next clause wants. The index of a relationship replaces only a
+ * scan of nodes, because anything narrower is likely to be cheaper. */
+static bool start_in_order(const struct matcher *m, struct access *best)
+{
+    if (plan__order(m->p, m->clause->next, best)) return true;
+    bool scans = best->type == &op_all_scan || best->type == &op_label_scan;
+    if (!scans || plan__selectivity(m->p, best->seek.variable) < FEW_NODES_SHARE) return false;
+    for (uint32_t i = 0; i < m->segments.count; i++) {
+        const struct element *e = m->segments.at[i].edge;
+        if (!is_pending(m, e->variable) || e->variable_length || e->labels.count != 1) continue;
+        struct access a = {
+            .seek = {.variable = e->variable, .edges = true, .label = e->labels.at[0]}};
+        if (!plan__order(m->p, m->clause->next, &a)) continue;
+        *best = a;
+        return true;
+    }
+    return false;
+}
+
 static bool plan_start(struct matcher *m)
 {
     struct access best = {0};
@@ -321,7 +341,7 @@ static bool plan_start(struct matcher *m)
     for (uint32_t i = 0; i < m->segments.count; i++)
         consider_start(m, m->segments.at[i].edge, true, &best);
     if (best.type == NULL) return false;
-    if (m->is_first && plan__order(m->p, m->clause->next, &best)) m->b->presorted = m->clause->next;
+    if (m->is_first && start_in_order(m, &best)) m->b->presorted = m->clause->next;
     m->is_first = false;
     plan__append(m->b, best.type, m->clause)->seek = best.seek;
     for (size_t i = 0; i < COUNT_OF(best.implied); i++)

@@ -108,18 +108,21 @@ static bool seek_among(const struct seeking *k)
     return ok;
 }
 
-static bool seek_prefix(const struct seeking *k, struct gvalue prefix)
+/* The range of the strings with a prefix. False: the query has failed, or the prefix is no string. */
+static bool eval_prefix(struct run *r, const struct expr *prefix, struct gvalue *low,
+                        struct gvalue *high)
 {
-    if (prefix.type != GV_STRING) return true;
-    uint32_t len = prefix.len;
-    while (len > 0 && prefix.text[len - 1] == UINT8_MAX)
+    if (!eval(r, prefix, low) || low->type != GV_STRING) return false;
+    uint32_t len = low->len;
+    while (len > 0 && low->text[len - 1] == UINT8_MAX)
         len--;
-    if (len == 0) return seek_range(k, prefix, gv_null());
-    uint8_t *after = gctx_alloc(k->r->c, len);
+    if (len == 0) return true;
+    uint8_t *after = gctx_alloc(r->c, len);
     if (after == NULL) return false;
-    memcpy(after, prefix.text, len);
+    memcpy(after, low->text, len);
     after[len - 1]++;
-    return seek_range(k, prefix, gv_string(bytes_view(after, len)));
+    *high = gv_string(bytes_view(after, len));
+    return true;
 }
 
 static bool seek_ids(const struct seeking *k, struct gvalue low, struct gvalue high)
@@ -145,6 +148,7 @@ static bool seek_ids(const struct seeking *k, struct gvalue low, struct gvalue h
 static bool eval_range(struct run *r, const struct seek *s, struct gvalue *low, struct gvalue *high)
 {
     *low = *high = gv_null();
+    if (s->prefix != NULL) return eval_prefix(r, s->prefix, low, high);
     return (s->low == NULL || (eval(r, s->low, low) && low->type != GV_NULL)) &&
            (s->high == NULL || (eval(r, s->high, high) && high->type != GV_NULL));
 }
@@ -155,7 +159,7 @@ static bool seek_one(const struct seeking *k)
     struct gvalue low, high;
     if (s->equal != NULL) return eval(k->r, s->equal, &low) && seek_equal(k, low);
     if (s->among != NULL) return seek_among(k);
-    if (s->prefix != NULL) return eval(k->r, s->prefix, &low) && seek_prefix(k, low);
+
     if (!eval_range(k->r, s, &low, &high)) return !k->r->c->failed;
     return s->key != NULL ? seek_range(k, low, high) : seek_ids(k, low, high);
 }
@@ -181,17 +185,32 @@ static bool emit_walked(struct graph_walk *walk, uint32_t id)
     return emit_id(k->r, k->op, id);
 }
 
-static bool emit_without_key(struct run *r, const struct op *op, uint32_t node)
+static bool emit_without_key(struct run *r, const struct op *op, uint32_t id)
 {
     struct run_mark mark = run_mark(r);
     struct gvalue v;
-    if (!gctx_work(r->c, 2) || !graph_property(r->c, gv_node(node), run_name(r, op->seek.key), &v))
+    if (!gctx_work(r->c, 2) || !graph_property(r->c, op->seek.edges ? gv_edge(id) : gv_node(id),
+                                               run_name(r, op->seek.key), &v))
         return false;
     run_discard(r, mark);
-    return v.type != GV_NULL || emit_id(r, op, node);
+    return v.type != GV_NULL || emit_id(r, op, id);
 }
 
-/* Without a range, the nodes that lack the key come too: null sorts behind all values. */
+static bool emit_all_without_key(struct run *r, const struct op *op)
+{
+    struct graph_index_key index = index_of(r, &op->seek);
+    uint64_t all = (index.edges ? graph_edge_count : graph_node_count)(r->c->txn, index.label);
+    if (graph_index_count(r->c, index) == all || r->c->failed) return !r->c->failed;
+    if (!index.edges) return each_node(r, op, emit_without_key);
+    uint32_t edge;
+    for (uint64_t cursor = 0; graph_scan_edges(r->c->txn, &cursor, &edge, 1) == 1;)
+        if (!gctx_work(r->c, 1) ||
+            (graph_edge(r->c->txn, edge).type == index.label && !emit_without_key(r, op, edge)))
+            return false;
+    return true;
+}
+
+/* Without a range, the entities that lack the key come too: null sorts behind all values. */
 static bool ordered_scan(struct run *r, const struct op *op)
 {
     const struct seek *s = &op->seek;
@@ -200,13 +219,10 @@ static bool ordered_scan(struct run *r, const struct op *op)
         .r = r,
         .op = op};
     if (!eval_range(r, s, &k.walk.low, &k.walk.high)) return !r->c->failed;
-    if (s->low != NULL || s->high != NULL) return graph_index_walk(r->c, &k.walk);
-    if (!s->descending)
-        return graph_index_walk(r->c, &k.walk) && each_node(r, op, emit_without_key);
-    bool all_have_it =
-        graph_index_count(r->c, k.walk.index) == graph_node_count(r->c->txn, k.walk.index.label);
-    return !r->c->failed && (all_have_it || each_node(r, op, emit_without_key)) &&
-           graph_index_walk(r->c, &k.walk);
+    if (s->low != NULL || s->high != NULL || s->prefix != NULL)
+        return graph_index_walk(r->c, &k.walk);
+    if (!s->descending) return graph_index_walk(r->c, &k.walk) && emit_all_without_key(r, op);
+    return emit_all_without_key(r, op) && graph_index_walk(r->c, &k.walk);
 }
 
 struct few {

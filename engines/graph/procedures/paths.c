@@ -50,9 +50,11 @@ struct search {
     uint32_t target, weight_key, cost_key;
     int64_t length_max, wanted, yielded; /* wanted 0: all of the least weight */
     double cost_max, least_weight;
-    /* The nodes within `radius` of the target, each with its best path from there; empty until a second path is wanted. */
+    /* The nodes within `radius` of the target, each with its best path from there; empty until that pays (add_branch()). */
     struct gidset near_target;
     double radius;
+    uint64_t first_settled,
+        all_settled; /* The nodes settled by the first search from both ends, and by all of them. */
 };
 
 static uint32_t key_named(struct gctx *c, struct gvalue name)
@@ -224,14 +226,15 @@ static bool is_taken(struct gctx *c, const struct step_list *l, uint32_t edge)
     return l != NULL;
 }
 
-/* A*, in the pool of `settled`. Under a limit a node may be settled several times. */
-static const struct step *best_of(const struct search *s, struct branch b, struct gidset *settled)
+/* A*, in the pool of `settled`. Under a limit a node may be settled several times. It gives up after `most` nodes. */
+static const struct step *best_of(const struct search *s, struct branch b, struct gidset *settled,
+                                  uint64_t most)
 {
     struct gqueue queue = {.pool = settled->pool};
     for (const struct step *step = b.prefix->previous; step != NULL; step = step->previous)
         if (!settle(s->c, settled, step)) return NULL;
     if (!offer(s, &queue, *b.prefix)) return NULL;
-    for (struct gqueued best; gqueue_pop(s->c, &queue, &best);) {
+    for (struct gqueued best; settled->count < most && gqueue_pop(s->c, &queue, &best);) {
         const struct step *path = best.item;
         if (path->node == s->target) return path;
         if (is_dominated(s, settled, path)) continue;
@@ -251,7 +254,7 @@ static enum gdirection reversed(enum gdirection d)
     return d == GDIRECTION_BOTH ? d : d == GDIRECTION_OUT ? GDIRECTION_IN : GDIRECTION_OUT;
 }
 
-/* ---- the very best path: Dijkstra's search from both ends, without the limits */
+/* ---- the best path of a branch: Dijkstra's search from both ends, without the limits */
 
 struct side {
     struct search search;
@@ -269,9 +272,19 @@ static bool is_better(const struct step *a, const struct step *b, const struct s
 }
 
 struct meeting {
-    struct step sum;     /* weight, cost and length */
-    struct step ends[2]; /* at one node: from the start, and from the target */
+    struct branch branch;
+    struct gidset passed; /* The nodes of the prefix before its last. */
+    struct step sum;      /* weight, cost and length */
+    struct step ends[2];  /* at one node: from the start, and from the target */
 };
+
+static bool leaves_branch(struct gctx *c, const struct meeting *m, uint32_t from,
+                          struct graph_hop hop)
+{
+    uint32_t fork = m->branch.prefix->node;
+    return gidset_find(&m->passed, hop.node) != NULL ||
+           ((from == fork || hop.node == fork) && is_taken(c, m->branch.taken, hop.edge));
+}
 
 static bool settle_next(struct side sides[2], uint32_t own, const struct step *path,
                         struct meeting *m)
@@ -282,7 +295,9 @@ static bool settle_next(struct side sides[2], uint32_t own, const struct step *p
     side->reach = *path;
     if (!settle(s->c, &side->settled, path)) return false;
     for (struct graph_hop hop; gfollow_next(s->c, &edges, &hop);) {
-        if (gidset_find(&side->settled, hop.node) != NULL) continue;
+        if (gidset_find(&side->settled, hop.node) != NULL ||
+            leaves_branch(s->c, m, path->node, hop))
+            continue;
         struct step next = step_along(s, path, hop);
         const struct gid *met = gidset_find(&sides[!own].settled, hop.node);
         const struct step *rest = met != NULL ? ((const struct step_list *)met->item)->step : NULL;
@@ -312,17 +327,23 @@ static const struct step *join_ends(const struct search *s, const struct meeting
 }
 
 /* A path that is still unknown leaves what both sides have settled, so it is no better than their reaches together. */
-static const struct step *best_between(const struct search *s, struct gpool *pool)
+static const struct step *best_between(struct search *s, struct branch b, struct gpool *pool)
 {
     struct side sides[2];
-    struct meeting m = {.sum = {.weight = HUGE_VAL, .cost = HUGE_VAL, .length = UINT32_MAX}};
+    struct meeting m = {.branch = b,
+                        .passed.pool = pool,
+                        .sum = {.weight = HUGE_VAL, .cost = HUGE_VAL, .length = UINT32_MAX}};
+    for (const struct step *step = b.prefix->previous; step != NULL; step = step->previous)
+        if (gidset_add(s->c, &m.passed, step->node) == NULL) return NULL;
     for (uint32_t i = 0; i < 2; i++) {
         sides[i] = (struct side){.search = *s, .queue.pool = pool, .settled.pool = pool};
         sides[i].search.length_max = INT64_MAX;
         sides[i].search.cost_max = HUGE_VAL;
+        sides[i].search.near_target = (struct gidset){0};
+        sides[i].search.radius = 0;
     }
     sides[1].search.direction = reversed(s->direction);
-    if (!settle_next(sides, 0, &s->start, &m) || !settle_next(sides, 1, &s->end, &m)) return NULL;
+    if (!settle_next(sides, 0, b.prefix, &m) || !settle_next(sides, 1, &s->end, &m)) return NULL;
     while (is_better(&sides[0].reach, &sides[1].reach, &m.sum)) {
         uint32_t own = sides[1].queue.count < sides[0].queue.count;
         struct gqueued next;
@@ -332,6 +353,8 @@ static const struct step *best_between(const struct search *s, struct gpool *poo
             !settle_next(sides, own, path, &m))
             break;
     }
+    s->all_settled += (uint64_t)sides[0].settled.count + sides[1].settled.count;
+    if (s->first_settled == 0) s->first_settled = s->all_settled;
     return m.sum.length == UINT32_MAX || s->c->failed ? NULL : join_ends(s, &m, pool);
 }
 
@@ -348,23 +371,6 @@ static const struct step *keep(struct gctx *c, const struct step *path, const st
     return steps;
 }
 
-static bool add_branch(const struct search *s, struct gqueue *branches, struct branch b)
-{
-    struct gpool pool = {0};
-    bool is_first = b.prefix->length == 0 && b.taken == NULL;
-    if (is_first) b.best = best_between(s, &pool);
-    if (!is_first ||
-        (b.best != NULL && (b.best->length > s->length_max || b.best->cost > s->cost_max)))
-        b.best = best_of(s, b, &(struct gidset){.pool = &pool});
-    if (b.best != NULL) b.best = keep(s->c, b.best, b.prefix);
-    gpool_free(s->c, &pool);
-    struct branch *copy = b.best != NULL ? gctx_alloc(s->c, sizeof *copy) : NULL;
-    if (copy == NULL) return !s->c->failed;
-    *copy = b;
-    return gqueue_push(s->c, branches,
-                       (struct gqueued){b.best->weight, b.best->cost, b.best->length, copy});
-}
-
 /* One search backward from the target, after which each branch is searched almost straight toward it. */
 static bool measure_from_target(struct search *s)
 {
@@ -375,9 +381,44 @@ static bool measure_from_target(struct search *s)
     back.length_max = INT64_MAX;
     back.cost_max = HUGE_VAL;
     const struct step *path =
-        best_of(&back, (struct branch){.prefix = &back.start}, &s->near_target);
+        best_of(&back, (struct branch){.prefix = &back.start}, &s->near_target, UINT64_MAX);
     if (path != NULL) s->radius = path->weight;
     return !s->c->failed;
+}
+
+/* A search from both ends sees little of a well-connected graph, and ends at once if the branch is cut off near either end. Long
+ * paths have many branches, so once such searches have cost as much as measure_from_target(), A* gets the first try. */
+static const struct step *search_branch(struct search *s, struct branch b, struct gpool *pool)
+{
+    if (s->near_target.count == 0 && s->all_settled > graph_node_count(s->c->txn, GRAPH_ANY) &&
+        !measure_from_target(s))
+        return NULL;
+    const struct step *best = NULL;
+    if (s->near_target.count > 0) {
+        struct gidset settled = {.pool = pool};
+        uint64_t most = b.prefix->length + s->first_settled;
+        best = best_of(s, b, &settled, most);
+        if (best != NULL || settled.count < most) return best;
+    }
+    best = best_between(s, b, pool);
+    if (best == NULL || (best->length <= s->length_max && best->cost <= s->cost_max)) return best;
+    struct gidset settled = {.pool = pool};
+    best = best_of(s, b, &settled, UINT64_MAX);
+    s->all_settled += settled.count;
+    return best;
+}
+
+static bool add_branch(struct search *s, struct gqueue *branches, struct branch b)
+{
+    struct gpool pool = {0};
+    b.best = search_branch(s, b, &pool);
+    if (b.best != NULL) b.best = keep(s->c, b.best, b.prefix);
+    gpool_free(s->c, &pool);
+    struct branch *copy = b.best != NULL ? gctx_alloc(s->c, sizeof *copy) : NULL;
+    if (copy == NULL) return !s->c->failed;
+    *copy = b;
+    return gqueue_push(s->c, branches,
+                       (struct gqueued){b.best->weight, b.best->cost, b.best->length, copy});
 }
 
 /* Yen's algorithm in Lawler's form: once the best path of a branch is out, the rest is split by where it leaves that path. */
@@ -392,7 +433,7 @@ bool gproc__pair_paths(struct gctx *c, struct gprocedure_call *call)
         const struct branch *b = next.item;
         if (!is_wanted(&s, b->best)) break;
         if (!yield_path(&s, b->best)) return false;
-        if (s.yielded == 1 && s.wanted != 1 && !measure_from_target(&s)) return false;
+
         for (const struct step *step = b->best; step != b->prefix && s.yielded != s.wanted;
              step = step->previous) {
             struct step_list *taken = gctx_alloc(c, sizeof *taken);
