@@ -142,18 +142,18 @@ static bool delete_entity(struct gargs *a, struct greply *out)
     return gargs_end(a) && graph_delete(a->c, entity);
 }
 
-static bool take_is_edge(struct gargs *a)
+static bool take_is_edge(struct gargs *a, const char *error)
 {
     if (gargs_take(a, "EDGE") || gargs_take(a, "RELATIONSHIP")) return true;
     if (!gargs_take(a, "NODE"))
-        gctx_fail(a->c, "ERR syntax error: expected NODE, EDGE or RELATIONSHIP");
+        gctx_fail(a->c, "ERR %s: expected NODE, EDGE or RELATIONSHIP", error);
     return false;
 }
 
 static bool set_property(struct gargs *a, struct greply *out)
 {
     reply_ok(&out->r);
-    return set_properties(a, gargs_existing(a, take_is_edge(a)));
+    return set_properties(a, gargs_existing(a, take_is_edge(a, "syntax error")));
 }
 
 /* id NODE|EDGE key [AT ms] */
@@ -182,15 +182,19 @@ static bool change_constraint(struct gargs *a, struct greply *out)
                                          gargs_take(a, "UNIQUE") ? GRAPH_UNIQUE : GRAPH_MANDATORY};
     if (constraint.kind != GRAPH_UNIQUE && !gargs_take(a, "MANDATORY"))
         return gctx_fail(a->c, "ERR Invalid constraint type: use UNIQUE or MANDATORY");
-    constraint.edges = take_is_edge(a);
+    constraint.edges = take_is_edge(a, "Invalid constraint entity type");
     if (!take_name(a, constraint.edges ? GRAPH_TYPES : GRAPH_LABELS, &constraint.label))
         return false;
     if (!gargs_take(a, "PROPERTIES"))
         return gctx_fail(a->c, "ERR syntax error: expected PROPERTIES");
     constraint.key_count =
         (uint32_t)gargs_integer(a, "the number of properties", 1, GRAPH_CONSTRAINT_KEYS_MAX);
-    for (uint32_t i = 0; i < constraint.key_count; i++)
+    for (uint32_t i = 0; i < constraint.key_count; i++) {
         if (!take_name(a, GRAPH_KEYS, &constraint.keys[i])) return false;
+        for (uint32_t before = 0; create && before < i; before++)
+            if (constraint.keys[before] == constraint.keys[i])
+                return gctx_fail(a->c, "ERR Properties cannot contain duplicates: name each once");
+    }
     reply_status(&out->r,
                  create ? "PENDING" : "OK"); /* FalkorDB's word, though it is in force by then */
     return gargs_end(a) &&

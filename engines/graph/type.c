@@ -37,7 +37,7 @@ static enum rc apply(struct engine_value *v, struct bytes effect)
 static bool save(struct engine_value *value, struct engine_cursor *cursor, struct buf *out)
 {
     struct graph_value *v = (struct graph_value *)value;
-    if (cursor->frozen) return graph_save(v->frozen, &cursor->at[0], out);
+    if (cursor->frozen) return graph_save_with_links(v->frozen, cursor->at, out);
     struct graph_txn *t = graph_begin(v->graph, false);
     bool more = true;
     for (size_t end = out->len + ENGINE_PIECE_BYTES; more && out->len < end;)

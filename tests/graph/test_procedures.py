@@ -151,7 +151,7 @@ def test_full_text_queries(g):
                          "%dessert%": [3], "*": [1, 2, 3], "the": [], "boy ~desert": [1, 2]}.items():
         assert sorted(found(g, text)) == wanted, text
     g.rows("CREATE INDEX FOR (d:Doc) ON (d.title)")
-    assert g.rows("CALL db.indexes() YIELD label, types, language") == [["Doc", {"title": ["FULLTEXT", "RANGE"], "plot": ["FULLTEXT"]}, "English"]]
+    assert g.rows("CALL db.indexes() YIELD label, types, language") == [["Doc", {"title": ["RANGE", "FULLTEXT"], "plot": ["FULLTEXT"]}, "English"]]
     g.rows("CALL db.idx.fulltext.drop('Doc')")
     assert not found(g, "jungle")
 

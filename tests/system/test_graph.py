@@ -13,7 +13,7 @@ from moonlib.psync import catch_up, follow
 from moonlib.resp import ReplyError, encode
 from moonlib.server import ROOT, start_moon
 from moonlib.slots import key_on
-from moonlib.together import client_of, together, until
+from moonlib.together import client_of, together, until, until_at_rest
 
 DEBUG = ["--enable-debug-command", "yes", "--graph-timeout-ms", "0"]
 HERE, NEAR, FAR = key_on(0, 2), key_on(0, 2, "near"), key_on(1, 2)
@@ -402,3 +402,49 @@ def test_the_first_format_still_opens(tmp_path):
     with start_moon(folder=str(tmp_path / "data"), appendonly="yes") as node, node.client(resp=3, timeout=120) as c:
         assert rows(c, "MATCH (a:A {i: -7})-[r]->(b) RETURN properties(a), r.w, labels(b)", key="g") == rows(c, f"RETURN {EVERY_TYPE}, 2, ['C']", key="g")
         assert [c.call("GRAPH.INFO", "g")[name] for name in (b"node_count", b"index_count")] == [2, 2]
+
+
+def fill_with_vectors(c):
+    run(c, "CREATE VECTOR INDEX FOR (n:V) ON (n.v) OPTIONS {dimension: 4, M: 8, efConstruction: 20}",
+        "CREATE VECTOR INDEX FOR ()-[r:R]-() ON (r.v) OPTIONS {dimension: 2, M: 4, efConstruction: 10}",
+        "UNWIND range(1, 2400) AS i CREATE (:V {v: vecf32([rand(), rand(), rand(), rand()])})-[:R {v: vecf32([rand(), rand()])}]->()")
+
+
+def has_saved_links(c, least, key=HERE):
+    return all(info[b"restoredVectors"] >= least for info, in rows(c, "CALL db.indexes() YIELD info", key=key))
+
+
+def finds_itself(c, key=HERE):
+    found = rows(c, "MATCH (n:V) CALL db.idx.vector.queryNodes('V', 'v', 1, n.v) YIELD node RETURN sum(toInteger(node = n))", key=key)
+    return found[0][0] > 0.98 * rows(c, "MATCH (n:V) RETURN count(n)", key=key)[0][0]
+
+
+@pytest.mark.parametrize("way", ["dump", "checkpoint", "sync"])
+def test_the_links_of_vector_indexes_come_back(tmp_path, way):
+    appendonly = "yes" if way == "checkpoint" else "no"
+    with start_moon(shards=2, folder=str(tmp_path), appendonly=appendonly, args=DEBUG) as node, node.client(resp=3, timeout=120) as c:
+        fill_with_vectors(c)
+        until_at_rest(node.pid)
+        assert not has_saved_links(c, 1)
+        if way == "sync":
+            with start_moon(args=DEBUG) as other, other.client(resp=3, timeout=120) as replica:
+                follow(replica, node.port)
+                catch_up(c, replica)
+                until(lambda: has_saved_links(replica, 2400))
+            return
+        c.call("SAVE" if way == "dump" else "BGREWRITEAOF")
+        until(lambda: all(f"aof_rewrite_{what}:0".encode() in c.call("INFO", "persistence") for what in ("in_progress", "scheduled")))
+        if way == "checkpoint":
+            run(c, "MATCH (n:V) WITH n LIMIT 50 DELETE n", "MATCH (n:V) WITH n LIMIT 50 SET n.v = vecf32([rand(), rand(), rand(), rand()])")
+        content = c.call("DEBUG", "DIGEST-VALUE", HERE)
+    with start_moon(shards=3, folder=str(tmp_path), appendonly=appendonly, args=DEBUG) as node, node.client(resp=3, timeout=120) as c:
+        assert c.call("DEBUG", "DIGEST-VALUE", HERE) == content
+        until(lambda: has_saved_links(c, 2300))
+        assert finds_itself(c)
+
+
+def test_links_of_version_2_still_open(tmp_path):
+    shutil.copy(Path(ROOT, "tests/fixtures/graph-v2/dump.rdb"), tmp_path)
+    with start_moon(folder=str(tmp_path)) as node, node.client(resp=3, timeout=120) as c:
+        until(lambda: has_saved_links(c, 2100, key="g"))
+        assert finds_itself(c, key="g")

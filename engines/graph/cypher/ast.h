@@ -38,9 +38,10 @@ struct variable {
     uint32_t slot;         /* rises in the order of declaration */
     uint32_t origin;       /* the slot of the variable that it only renames, else its own */
     uint32_t types;
-    uint32_t last_use; /* a clause's `step`; 0: never read */
-    bool local;        /* of a comprehension */
-    bool inspected;    /* a property of it is read */
+    uint32_t last_use;             /* a clause's `step`; 0: never read */
+    bool local;                    /* of a comprehension */
+    bool inspected;                /* a property of it is read */
+    const struct element *element; /* The part of a pattern that declares it, or NULL. */
     struct variable *previous, *shadowed;
 };
 /* The variables from `last` backwards, as long as their slots are at least `floor`. */
@@ -66,6 +67,7 @@ enum expr_kind {
     EXPR_COMPARE, /* op: enum gv_comparison */
     EXPR_OPERATE, /* op: enum gv_operator */
     EXPR_NEGATE,
+    EXPR_PREVIOUS, /* prev(args[0]); index */
     EXPR_SLICE,
     EXPR_CASE,      /* (subject if op), when, then, …, else */
     EXPR_FUNCTION,  /* function */
@@ -86,6 +88,7 @@ enum aggregate {
     AGG_PERCENTILE_CONT,
     AGG_PERCENTILE_DISC
 };
+extern const char *const aggregate_names[]; /* A NULL ends them. */
 enum iteration { EACH_ALL, EACH_ANY, EACH_NONE, EACH_SINGLE, EACH_REDUCE, EACH_COLLECT };
 enum { ITERATE_ITEM, ITERATE_LIST, ITERATE_WHERE, ITERATE_RESULT, ITERATE_TOTAL, ITERATE_INITIAL };
 enum subquery {
@@ -119,7 +122,7 @@ struct expr {
         const struct gfunction *function;
         struct {
             struct query *query;
-            uint32_t index; /* in statement.subqueries */
+            uint32_t index; /* in statement.subqueries, or below previous_count */
         };
     };
 };
@@ -186,6 +189,11 @@ struct update {
     struct expr *computed_key; /* n[key], in place of `key` */
     struct names labels;
 };
+#define CYPHER_EDGE_HAS_NO_LABELS                                                                  \
+    "Type mismatch: expected Node but was Relationship. Only nodes have labels"
+#define CYPHER_SET_NEEDS_MAP                                                                       \
+    "SET takes a map here. Property values can only be of primitive types or arrays of primitive " \
+    "types"
 struct updates {
     struct update *at;
     uint32_t count;
@@ -253,7 +261,7 @@ struct statement {
     struct names names;
     ARRAY(struct symbol *) parameters;
     struct exprs subqueries;
-    uint32_t slot_count;
+    uint32_t slot_count, previous_count;
     bool calls_procedure;
 };
 

@@ -16,6 +16,7 @@ static void bind_element(struct checker *k, const struct clause *c, struct eleme
                 "'%.*s' not defined: only EXISTS { … } can bring new variables into a condition",
                 QUOTED(e->symbol->text));
         e->variable = check__declare(k, e->symbol, GV_BIT(type));
+        e->variable->element = e;
         e->declares = true;
         return;
     }
@@ -49,6 +50,43 @@ static void check_properties(struct checker *k, const struct clause *c, const st
     check__expr(k, e->properties, GV_ANY);
 }
 
+/* Finds the chain of relationships, as in -[e*]->, of which `e` reads a property. */
+static struct symbol *chain_with_property(struct checker *k, const struct expr *e)
+{
+    compiler_work(k->cc, 1);
+    if (e->kind == EXPR_PROPERTY && e->args.at[0]->kind == EXPR_VARIABLE) {
+        const struct variable *v = check__use(k, e->args.at[0]->symbol);
+        return v != NULL && v->element != NULL && v->element->variable_length ? v->symbol : NULL;
+    }
+    /* An iteration may give the name another meaning. */
+    for (uint32_t i = 0; e->kind != EXPR_ITERATE && i < e->args.count; i++) {
+        struct symbol *chain = chain_with_property(k, e->args.at[i]);
+        if (chain != NULL) return chain;
+    }
+    return NULL;
+}
+
+/* As in FalkorDB, a condition on a property of a chain is one on all its relationships: e.x > 0 becomes
+ * all(e IN e WHERE e.x > 0). In openCypher it could only fail. */
+static void quantify_chains(struct checker *k, struct expr **place)
+{
+    struct expr *condition = *place;
+    if (condition->kind == EXPR_AND) {
+        for (uint32_t i = 0; i < condition->args.count; i++)
+            quantify_chains(k, &condition->args.at[i]);
+        return;
+    }
+    struct symbol *chain = chain_with_property(k, condition);
+    if (chain == NULL) return;
+    struct expr *item = expr_new(k->cc, EXPR_VARIABLE, condition->at, NULL, NULL);
+    struct expr *list = expr_new(k->cc, EXPR_VARIABLE, condition->at, NULL, NULL);
+    item->symbol = list->symbol = chain;
+    *place = expr_new(k->cc, EXPR_ITERATE, condition->at, item, list);
+    (*place)->op = EACH_ALL;
+    expr_add(k->cc, *place, condition);
+    expr_add(k->cc, *place, item);
+}
+
 static void check_match(struct checker *k, struct clause *c)
 {
     for (uint32_t i = 0; i < c->paths.count; i++) {
@@ -64,7 +102,37 @@ static void check_match(struct checker *k, struct clause *c)
             check__expr(k, e->where, GV_BIT(GV_BOOL));
         }
     }
+    if (c->where != NULL) quantify_chains(k, &c->where);
     check__expr(k, c->where, GV_BIT(GV_BOOL));
+}
+
+/* Tells whether the node only repeats labels that its variable was declared with. */
+static bool repeats_labels(struct checker *k, const struct variable *v, const struct element *e)
+{
+    if (e->labels.count == 0) return true;
+    if (v->element == NULL || v->element->any_label) return false;
+    struct names known = v->element->labels;
+    for (uint32_t i = 0; i < e->labels.count; i++) {
+        uint32_t at = 0;
+        while (at < known.count && known.at[at] != e->labels.at[i])
+            at++;
+        compiler_work(k->cc, 1 + at / 8);
+        if (at == known.count) return false;
+    }
+    return true;
+}
+
+/* A bound variable may only stand for an end of a new relationship. */
+static void check_not_redeclared(struct checker *k, const struct clause *c, const struct element *e,
+                                 bool is_end)
+{
+    const struct variable *v = check__use(k, e->symbol);
+    if (v == NULL || (is_end && e->properties == NULL && repeats_labels(k, v, e))) return;
+    compiler_fail(k->cc, e->at,
+                  "Variable `%.*s` already declared. The bound variable '%.*s' can't be redeclared "
+                  "in a %s clause: choose another name, or use SET",
+                  QUOTED(e->symbol->text), QUOTED(e->symbol->text),
+                  c->kind == CLAUSE_MERGE ? "MERGE" : "CREATE");
 }
 
 static void check_created(struct checker *k, const struct clause *c, const struct path *path,
@@ -72,29 +140,48 @@ static void check_created(struct checker *k, const struct clause *c, const struc
 {
     struct element *e = path->elements.at[index];
     bool is_edge = index % 2 == 1;
-    if (is_edge || path->elements.count == 1 || e->labels.count > 0 || e->properties != NULL)
-        check__is_new(k, e->symbol, e->at);
-    if (e->variable_length || e->where != NULL || (!is_edge && e->any_label))
-        compiler_fail(
-            k->cc, e->at,
-            "A pattern to create cannot have a variable length, WHERE or a choice of labels");
+    check_not_redeclared(k, c, e, !is_edge && path->elements.count > 1);
+    if (e->variable_length)
+        compiler_fail(k->cc, e->at,
+                      "Variable length relationships cannot be used in CREATE or MERGE");
+    if (e->where != NULL || (!is_edge && e->any_label))
+        compiler_fail(k->cc, e->at, "A pattern to create cannot have WHERE or a choice of labels");
     if (is_edge && e->labels.count != 1)
         compiler_fail(k->cc, e->at,
                       "Exactly one relationship type must be specified, as in -[:KNOWS]->");
     if (e->direction == DIRECTION_BOTH && c->kind == CLAUSE_CREATE)
         compiler_fail(k->cc, e->at, "Only directed relationships can be created");
+    k->creating = e->symbol;
     check_properties(k, c, e);
+    k->creating = NULL;
     bind_element(k, c, e, is_edge);
+}
+
+static void check_target(struct checker *k, const struct update *u)
+{
+    struct expr *e = u->entity;
+    check__expr(k, e, GV_ANY);
+    if (e->kind == EXPR_VARIABLE && (e->types & TYPES_ENTITY) == 0)
+        compiler_fail(k->cc, e->at,
+                      "Type mismatch: Update error: alias '%.*s' did not resolve to a graph entity",
+                      QUOTED(e->symbol->text));
+    if (u->labels.count > 0 && e->types == GV_BIT(GV_EDGE))
+        compiler_fail(k->cc, e->at, CYPHER_EDGE_HAS_NO_LABELS);
+    if (e->kind == EXPR_PROPERTY && (e->args.at[0]->types & ~TYPES_ENTITY) == 0)
+        compiler_fail(k->cc, e->at,
+                      "Type mismatch: a property has no parts that can be set: set it as a whole");
+    check__expr(k, e, u->labels.count > 0 ? GV_BIT(GV_NODE) : TYPES_ENTITY);
 }
 
 static void check_updates(struct checker *k, const struct updates *updates)
 {
     for (uint32_t i = 0; i < updates->count; i++) {
         const struct update *u = &updates->at[i];
-        check__expr(k, u->entity, u->labels.count > 0 ? GV_BIT(GV_NODE) : TYPES_ENTITY);
+        check_target(k, u);
         check__expr(k, u->computed_key, GV_BIT(GV_STRING));
-        check__expr(k, u->value,
-                    u->kind == UPDATE_PROPERTY ? GV_ANY : TYPES_ENTITY | GV_BIT(GV_MAP));
+        check__expr_because(k, u->value,
+                            u->kind == UPDATE_PROPERTY ? GV_ANY : TYPES_ENTITY | GV_BIT(GV_MAP),
+                            CYPHER_SET_NEEDS_MAP);
     }
 }
 
@@ -121,7 +208,9 @@ static void check_exprs(struct checker *k, const struct clause *c, uint32_t type
 
 static void check_delete(struct checker *k, struct clause *c)
 {
-    check_exprs(k, c, TYPES_ENTITY | GV_BIT(GV_PATH) | GV_BIT(GV_LIST));
+    for (uint32_t i = 0; i < c->exprs.count; i++)
+        check__expr_because(k, c->exprs.at[i], TYPES_ENTITY | GV_BIT(GV_PATH) | GV_BIT(GV_LIST),
+                            "DELETE can only be called on nodes, paths and relationships");
 }
 
 static void declare_items(struct checker *k, struct clause *c)
@@ -151,7 +240,10 @@ static void check_call(struct checker *k, struct clause *c)
     const struct clause *result = c->query->result;
     for (uint32_t i = 0; result != NULL && i < result->items.count; i++) {
         const struct item *item = &result->items.at[i];
-        check__is_new(k, item->symbol, item->at);
+        if (check__use(k, item->symbol) != NULL)
+            compiler_fail(k->cc, item->at,
+                          "Variable `%.*s` already declared in outer scope: rename it with AS",
+                          QUOTED(item->symbol->text));
         item->variable->origin = item->variable->slot;
         check__export(k, item->variable);
     }
@@ -223,7 +315,7 @@ static void check_union(struct checker *k, const struct clause *first, const str
     if (!same)
         compiler_fail(
             k->cc, other->at,
-            "All sub queries in a UNION must return the same column names, in the same order");
+            "All sub queries in a UNION must have the same column names, in the same order");
 }
 
 void check__query(struct checker *k, struct query *q, const struct clause *owner,

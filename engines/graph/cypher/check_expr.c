@@ -1,7 +1,5 @@
 /* engines/graph/cypher/check_expr.c: resolves the variables of an expression and works out the set of types that it may
  * have. Only what can never be right is refused here; the rest is tested when it runs. */
-#include <stdio.h>
-
 #include "engines/graph/cypher/checker_priv.h"
 
 #define BOOL GV_BIT(GV_BOOL)
@@ -10,6 +8,16 @@
 #define HAS_PROPERTIES                                                                             \
     (GV_ANY & ~(GV_BIT(GV_NULL) | BOOL | GV_NUMBER | GV_BIT(GV_STRING) | LIST | GV_BIT(GV_PATH) |  \
                 GV_BIT(GV_VECTOR)))
+
+static _Noreturn void fail_mismatch(struct checker *k, const char *error_class,
+                                    const struct expr *e, uint32_t types, const char *why)
+{
+    char *names = compiler_alloc(k->cc, 2 * (size_t)GV_TYPE_NAMES_BYTES);
+    compiler_fail_as(k->cc, error_class, e->at, "Type mismatch: expected %s but was %s%s%s",
+                     gv_type_names(types, names),
+                     gv_type_names(e->types, names + GV_TYPE_NAMES_BYTES), why != NULL ? ". " : "",
+                     why != NULL ? why : "");
+}
 
 static void check_args(struct checker *k, struct expr *e, uint32_t types)
 {
@@ -32,7 +40,11 @@ static uint32_t check_variable(struct checker *k, struct expr *e)
 {
     e->variable = check__use(k, e->symbol);
     if (e->variable == NULL)
-        compiler_fail(k->cc, e->at, "'%.*s' not defined", QUOTED(e->symbol->text));
+        compiler_fail(
+            k->cc, e->at, "'%.*s' not defined%s", QUOTED(e->symbol->text),
+            e->symbol == k->creating
+                ? ". Attempted to access undefined attribute of what is yet to be created: use SET"
+                : "");
     return e->variable->types;
 }
 
@@ -42,9 +54,8 @@ static uint32_t check_property(struct checker *k, struct expr *e)
     struct expr *subject = e->args.at[0];
     check__expr(k, subject, GV_ANY);
     if ((subject->types & HAS_PROPERTIES) == 0)
-        compiler_fail_as(k->cc, subject->types == GV_BIT(GV_PATH) ? "SyntaxError" : "TypeError",
-                         e->at, "Type mismatch: a value of type %s has no properties",
-                         gv_type_name((enum gv_type)__builtin_ctz(subject->types)));
+        fail_mismatch(k, subject->types == GV_BIT(GV_PATH) ? "SyntaxError" : "TypeError", subject,
+                      HAS_PROPERTIES | GV_BIT(GV_NULL), "It has no properties");
     if (subject->kind == EXPR_VARIABLE) subject->variable->inspected = true;
     return GV_ANY;
 }
@@ -72,7 +83,9 @@ static uint32_t check_operator(struct checker *k, struct expr *e)
     if (e->op == GV_IN) check__expr(k, e->args.at[1], LIST);
     if (e->op == GV_SUBSCRIPT) return GV_ANY;
     if (e->op >= GV_IN) return BOOL;
-    return ((e->args.at[0]->types | e->args.at[1]->types) & ~GV_NUMBER) == 0 ? GV_NUMBER : GV_ANY;
+    uint32_t left = e->args.at[0]->types, right = e->args.at[1]->types;
+    if (((left | right) & ~GV_NUMBER) != 0) return GV_ANY;
+    return left == GV_BIT(GV_FLOAT) || right == GV_BIT(GV_FLOAT) ? GV_BIT(GV_FLOAT) : GV_NUMBER;
 }
 
 static uint32_t check_case(struct checker *k, struct expr *e)
@@ -84,15 +97,27 @@ static uint32_t check_case(struct checker *k, struct expr *e)
     return GV_ANY;
 }
 
+/* The planner neither moves nor reuses such an expression. */
+static void mark_random(struct checker *k, struct expr *e)
+{
+    e->random = true;
+    for (struct frame *f = k->frame; f != NULL; f = f->outer)
+        if (f->subquery != NULL) f->subquery->random = true;
+}
+
+static uint32_t check_previous(struct checker *k, struct expr *e)
+{
+    check_args(k, e, GV_ANY);
+    mark_random(k, e);
+    e->index = k->statement->previous_count++;
+    return e->args.at[0]->types;
+}
+
 static uint32_t check_function(struct checker *k, struct expr *e)
 {
-    for (uint32_t i = 0; i < e->args.count; i++) {
-        uint32_t takes = e->function->takes[i < 2 ? i : 2];
-        check__expr(k, e->args.at[i], takes != 0 ? takes : GV_ANY);
-    }
-    e->random = e->function->random;
-    for (struct frame *f = k->frame; e->random && f != NULL; f = f->outer)
-        if (f->subquery != NULL) f->subquery->random = true;
+    for (uint32_t i = 0; i < e->args.count; i++)
+        check__expr(k, e->args.at[i], gfunction_takes(e->function, i));
+    if (e->function->random) mark_random(k, e);
     return e->function->returns != 0 ? e->function->returns : GV_ANY;
 }
 
@@ -102,9 +127,12 @@ static uint32_t check_aggregate(struct checker *k, struct expr *e)
     if (list == NULL)
         compiler_fail(
             k->cc, e->at,
-            "Invalid use of an aggregating function: compute it in a WITH or RETURN first");
+            "Invalid use of aggregating function '%s': %scompute it in a WITH or RETURN first",
+            aggregate_names[e->op], k->no_aggregates != NULL ? k->no_aggregates : "");
     k->aggregates = NULL;
+    k->no_aggregates = "Can't use aggregate functions inside of aggregate functions, so ";
     check_args(k, e, GV_ANY);
+    k->no_aggregates = NULL;
     k->aggregates = list;
     if (e->args.count > 0 && e->args.at[0]->random)
         compiler_fail(k->cc, e->at,
@@ -191,6 +219,7 @@ static const struct rule {
     [EXPR_COMPARE] = {.takes = GV_ANY, .gives = BOOL},
     [EXPR_OPERATE] = {.check = check_operator},
     [EXPR_NEGATE] = {.takes = SCALABLE, .gives = SCALABLE},
+    [EXPR_PREVIOUS] = {.check = check_previous},
     [EXPR_SLICE] = {.takes = GV_ANY, .gives = LIST},
     [EXPR_CASE] = {.check = check_case},
     [EXPR_FUNCTION] = {.check = check_function},
@@ -199,19 +228,7 @@ static const struct rule {
     [EXPR_SUBQUERY] = {.check = check_subquery},
 };
 
-static const char *describe_types(struct checker *k, uint32_t types)
-{
-    const size_t room = (size_t)GV_TYPE_COUNT * 24;
-    char *text = compiler_alloc(k->cc, room);
-    for (size_t len = 0; types != 0; types &= types - 1) {
-        const char *joint = len == 0 ? "" : (types & (types - 1)) != 0 ? ", " : " or ";
-        len += (size_t)snprintf(text + len, room - len, "%s%.18s", joint,
-                                gv_type_name((enum gv_type)__builtin_ctz(types)));
-    }
-    return text;
-}
-
-void check__expr(struct checker *k, struct expr *e, uint32_t types)
+void check__expr_because(struct checker *k, struct expr *e, uint32_t types, const char *why)
 {
     if (e == NULL) return;
     compiler_work(k->cc, 1);
@@ -228,7 +245,10 @@ void check__expr(struct checker *k, struct expr *e, uint32_t types)
             e->random |= e->args.at[i]->random;
         }
     }
-    if ((e->types & types) == 0)
-        compiler_fail(k->cc, e->at, "Type mismatch: expected %s but was %s",
-                      describe_types(k, types), describe_types(k, e->types));
+    if ((e->types & types & ~GV_BIT(GV_NULL)) == 0) fail_mismatch(k, "SyntaxError", e, types, why);
+}
+
+void check__expr(struct checker *k, struct expr *e, uint32_t types)
+{
+    check__expr_because(k, e, types, types == BOOL ? "Expected boolean predicate" : NULL);
 }

@@ -63,9 +63,11 @@ static void read_columns(struct checker *k, const struct clause *c, struct expr 
     if (e->kind == EXPR_AGGREGATE)
         compiler_fail(k->cc, e->at, "ORDER BY can only use an aggregate that is also a column");
     if (e->kind == EXPR_VARIABLE)
-        compiler_fail(k->cc, e->at,
-                      "'%.*s' not defined after grouping or DISTINCT: make it a column of its own",
-                      QUOTED(e->symbol->text));
+        compiler_fail(
+            k->cc, e->at,
+            "'%.*s' not defined after grouping or DISTINCT%s: make it a column of its own",
+            QUOTED(e->symbol->text),
+            c->where_step == 0 ? ", where ORDER BY cannot reference variables not projected" : "");
     for (uint32_t i = 0; i < e->args.count; i++)
         read_columns(k, c, &e->args.at[i], beside_aggregate);
 }
@@ -112,7 +114,9 @@ static void declare_columns(struct checker *k, struct clause *c)
             compiler_fail(k->cc, item->at, "This expression must be given a name with AS");
         if (item->symbol != NULL && item->symbol->variable != NULL &&
             item->symbol->variable->slot >= first)
-            compiler_fail(k->cc, item->at, "Two columns are named '%.*s': rename one with AS",
+            compiler_fail(k->cc, item->at,
+                          "Multiple result columns with the same name are not supported: rename "
+                          "one '%.*s' with AS",
                           QUOTED(item->symbol->text));
         item->variable = check__declare(k, item->symbol, item->expr->types);
         if (item->expr->kind == EXPR_VARIABLE)
@@ -143,7 +147,9 @@ void check__projection(struct checker *k, struct clause *c)
     k->aggregates = groups ? &repeated : NULL;
     for (uint32_t i = 0; i < c->order.count; i++) {
         struct expr **key = &c->order.at[i].expr;
+        k->no_aggregates = groups ? NULL : "failed to map aggregation expression to a column, so ";
         check__expr(k, *key, GV_ANY);
+        k->no_aggregates = NULL;
         if (groups || c->distinct) read_columns(k, c, key, (*key)->aggregates);
     }
     k->aggregates = NULL;

@@ -23,7 +23,9 @@ struct checker {
     struct frame *frame;
     struct variable *last;
     uint32_t step;
-    struct exprs *aggregates; /* where they are listed; NULL where none may stand */
+    struct exprs *aggregates;      /* where they are listed; NULL where none may stand */
+    const char *no_aggregates;     /* Says why none may, if there is a special reason. */
+    const struct symbol *creating; /* The name of the new element whose properties are checked. */
 };
 
 /* scope.c */
@@ -38,6 +40,8 @@ void check__is_new(struct checker *k, const struct symbol *symbol, uint32_t at);
 
 /* check_expr.c. `e` may be NULL; it must be able to have one of the types. */
 void check__expr(struct checker *k, struct expr *e, uint32_t types);
+/* The same with a sentence that the error adds to the mismatch. */
+void check__expr_because(struct checker *k, struct expr *e, uint32_t types, const char *why);
 
 /* check_projection.c */
 void check__projection(struct checker *k, struct clause *c);

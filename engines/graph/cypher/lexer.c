@@ -237,7 +237,9 @@ struct gvalue token_number(struct compiler *cc, const struct token *t, bool nega
 {
     if (t->kind == TOKEN_FLOAT) return gv_float(negative ? -t->real : t->real);
     if (t->magnitude > (uint64_t)INT64_MAX + negative)
-        compiler_fail(cc, t->start, "Integer overflow: the number does not fit 64 bits");
+        compiler_fail(cc, t->start, "Integer overflow '%s%.*s': the number does not fit 64 bits",
+                      negative ? "-" : "",
+                      QUOTED(bytes_view(cc->text.data + t->start, t->end - t->start)));
     return gv_int((int64_t)(negative ? 0 - t->magnitude : t->magnitude));
 }
 

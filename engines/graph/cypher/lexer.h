@@ -38,10 +38,10 @@ struct gvalue token_number(struct compiler *cc, const struct token *t, bool nega
 bool token_constant(const struct token *t, struct gvalue *out);
 _Noreturn void token_unexpected(struct compiler *cc, const struct token *t, const char *expected);
 
-/* `keyword` is in upper case. */
+/* `keyword` may be in either case. */
 static inline bool token_is(const struct token *t, const char *keyword)
 {
-    return t->kind == TOKEN_WORD && (t->text.data[0] & ~0x20) == keyword[0] &&
+    return t->kind == TOKEN_WORD && ((t->text.data[0] ^ keyword[0]) & ~0x20) == 0 &&
            bytes_is(t->text, keyword);
 }
 static inline bool token_is_name(const struct token *t)

@@ -126,6 +126,7 @@ void cypher_read_parameters(struct compiler *cc, struct parameters *out)
         else if (!token_is_name(&name))
             return;
         advance(&r);
+        if (r.token.kind != '=' && token_is(&name, "CYPHER")) continue;
         if (r.token.kind != '=') return;
         advance(&r);
         APPEND(cc, *out, ((struct gv_entry){name.text, read_value(&r, 0)}));

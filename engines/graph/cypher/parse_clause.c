@@ -230,6 +230,8 @@ static const struct symbol *parse_index_subject(struct parser *p, struct graph_i
     const struct path *path = parse__path(p);
     spec->edges = path->elements.count > 1;
     const struct element *e = path->elements.at[spec->edges];
+    if (!spec->edges && e->labels.count == 0)
+        token_unexpected(p->cc, p->t - 1, "a label, as in FOR (n:Label)");
     if (path->elements.count > 3 || e->labels.count != 1 || e->symbol == NULL)
         compiler_fail(p->cc, path->at, "An index is FOR (n:Label) or FOR ()-[r:TYPE]-()");
     spec->label = e->labels.at[0]->symbol->text;
@@ -238,11 +240,32 @@ static const struct symbol *parse_index_subject(struct parser *p, struct graph_i
     return e->symbol;
 }
 
+/* Reads n.key, or the key alone if there is no subject. */
+static struct bytes parse_index_key(struct parser *p, const struct symbol *subject)
+{
+    const struct token *first = p->t;
+    if (!token_is_name(first)) token_unexpected(p->cc, first, "an identifier");
+    const struct symbol *name = parse__symbol(p);
+    if (subject == NULL) return name->text;
+    if (p->t->kind == TOKEN_FLOAT && p->cc->text.data[p->t->start] == '.') {
+        struct token digits = *p->t; /* The lexer has read n.1 as n and .1. */
+        digits.start++;
+        token_unexpected(p->cc, &digits, "a property name");
+    }
+    expect(p, '.');
+    if (!token_is_name(p->t)) token_unexpected(p->cc, p->t, "a property name");
+    if (name != subject)
+        compiler_fail(p->cc, first->start, "'%.*s' not defined: use the variable named after FOR",
+                      QUOTED(name->text));
+    return parse__symbol(p)->text;
+}
+
 static void parse_index(struct parser *p, struct clause *c)
 {
     struct graph_index_spec spec = {.kind = GRAPH_INDEX_RANGE};
     if (token_is(p->t, "CONSTRAINT"))
-        compiler_fail(p->cc, c->at, "Invalid constraint command: use GRAPH.CONSTRAINT instead");
+        compiler_fail(p->cc, c->at,
+                      "Invalid constraint command use the GRAPH.CONSTRAINT command instead");
     if (take_word(p, "FULLTEXT"))
         spec.kind = GRAPH_INDEX_FULLTEXT;
     else if (take_word(p, "VECTOR"))
@@ -265,13 +288,11 @@ static void parse_index(struct parser *p, struct clause *c)
     }
     int closer = take(p, '[') ? ']' : take(p, '(') ? ')' : 0;
     do {
-        if (subject != NULL && parse__symbol(p) != subject)
-            token_unexpected(p->cc, p->t - 1, "the variable named after FOR");
-        if (subject != NULL) expect(p, '.');
-        spec.key = parse__symbol(p)->text;
+        spec.key = parse_index_key(p, subject);
         APPEND(p->cc, c->indexes, spec);
     } while (take(p, ','));
-    if (closer != 0) expect(p, (char)closer);
+    if (closer != 0 && !take(p, closer))
+        token_unexpected(p->cc, p->t, closer == ')' ? "',' or ')'" : "',' or ']'");
     if (take_word(p, "OPTIONS")) APPEND(p->cc, c->exprs, parse__expr(p));
 }
 
@@ -314,6 +335,13 @@ static struct clause *parse_clause(struct parser *p)
     token_unexpected(p->cc, p->t, "a clause such as MATCH, WITH, CREATE or RETURN");
 }
 
+static bool begins_clause(const struct token *t)
+{
+    for (size_t i = 0; i < sizeof clauses / sizeof *clauses; i++)
+        if (token_is(t, clauses[i].keyword)) return true;
+    return token_is(t, "OPTIONAL");
+}
+
 static bool ends_branch(const struct token *t)
 {
     return t->kind == TOKEN_END || t->kind == ';' || t->kind == '}' || t->kind == ')' ||
@@ -329,6 +357,9 @@ struct query *parse__query(struct parser *p)
         b.first = b.last = parse_clause(p);
         for (; b.last->kind != CLAUSE_RETURN && !ends_branch(p->t); b.last = b.last->next)
             b.last->next = parse_clause(p);
+        if (begins_clause(p->t))
+            compiler_fail(p->cc, p->t->start,
+                          "Unexpected clause following RETURN: write WITH in its place to go on");
         APPEND(p->cc, q->branches, b);
         if (!take_word(p, "UNION")) break;
         bool distinct = !take_word(p, "ALL");
@@ -367,11 +398,16 @@ void cypher_parse(struct compiler *cc, struct statement *out)
 {
     struct gpool mark = cc->c->scratch;
     struct parser p = {.cc = cc, .statement = out, .t = read_tokens(cc)};
+    if (p.t->kind == TOKEN_END)
+        compiler_fail(cc, 0, "Error: empty query. Send a statement such as RETURN 1");
     out->query = parse__query(&p);
-    bool ended = take(&p, ';');
+    if (p.t->kind != TOKEN_END && p.t->kind != ';')
+        token_unexpected(cc, p.t, "the end of the query");
+    while (take(&p, ';'))
+        compiler_work(cc, 1);
     if (p.t->kind != TOKEN_END)
-        token_unexpected(cc, p.t,
-                         ended ? "nothing after ';': send one statement at a time"
-                               : "the end of the query");
+        compiler_fail(
+            cc, p.t->start,
+            "A query with more than one statement is not supported: send one statement at a time");
     gpool_rewind(cc->c, &cc->c->scratch, mark);
 }

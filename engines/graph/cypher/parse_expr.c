@@ -45,9 +45,9 @@ static const struct infix {
 };
 
 /* In the order of their enums. */
-static const char *const aggregate_words[] = {
-    "COUNT",          "SUM", "AVG", "MIN", "MAX", "COLLECT", "STDEV", "STDEVP", "PERCENTILECONT",
-    "PERCENTILEDISC", NULL};
+const char *const aggregate_names[] = {
+    "count",          "sum", "avg", "min", "max", "collect", "stDev", "stDevP", "percentileCont",
+    "percentileDisc", NULL};
 static const char *const iteration_words[] = {"ALL", "ANY", "NONE", "SINGLE", "REDUCE", NULL};
 static const char *const subquery_words[] = {"EXISTS", "COUNT", "COLLECT", NULL};
 
@@ -128,6 +128,8 @@ static void parse_entry(struct parser *p, struct expr *map, struct expr *subject
     } else {
         APPEND(p->cc, map->keys, parse__name(p, GRAPH_KEYS));
         if (subject != NULL && p->t->kind != ':') {
+            if (p->t->kind != ',' && p->t->kind != '}')
+                token_unexpected(p->cc, p->t, "':', ',' or '}'");
             p->t--;
             value = parse__variable(p);
         } else {
@@ -178,7 +180,9 @@ static struct expr *parse_iteration(struct parser *p, uint8_t op)
     expect_word(p, "IN");
     expr_add(p->cc, e, parse__expr(p));
     struct expr *where = parse__where(p);
-    if (where == NULL && op < EACH_REDUCE) token_unexpected(p->cc, p->t, "WHERE");
+    if (where == NULL && op < EACH_REDUCE)
+        compiler_fail(p->cc, p->t->start, "The '%s' function requires a WHERE predicate",
+                      iteration_words[op]);
     expr_add(p->cc, e, where != NULL ? where : literal(p, gv_bool(true)));
     bool has_result = op == EACH_REDUCE || (op == EACH_COLLECT && p->t->kind == '|');
     if (has_result) expect(p, '|');
@@ -288,7 +292,7 @@ static struct expr *parse_aggregate(struct parser *p, uint8_t op)
     }
     e->distinct = take_word(p, "DISTINCT");
     uint32_t count = op >= AGG_PERCENTILE_CONT ? 2 : 1;
-    need_arguments(p, parse_arguments(p, e, ')'), aggregate_words[op], count, count);
+    need_arguments(p, parse_arguments(p, e, ')'), aggregate_names[op], count, count);
     return e;
 }
 
@@ -315,10 +319,15 @@ static struct expr *parse_exists(struct parser *p)
 static struct expr *parse_call(struct parser *p)
 {
     uint8_t op;
-    if (take_opening(p, aggregate_words, '(', &op)) return parse_aggregate(p, op);
+    if (take_opening(p, aggregate_names, '(', &op)) return parse_aggregate(p, op);
     if (take_opening(p, iteration_words, '(', &op)) return parse_iteration(p, op);
     if (parse__shortest_kind(p->t) != SHORTEST_NO) return parse_pattern_expr(p);
     if (take_word(p, "EXISTS")) return parse_exists(p);
+    if (take_opening(p, (const char *const[]){"PREV", NULL}, '(', &op)) {
+        struct expr *previous = parse_arguments(p, make(p, EXPR_PREVIOUS, 0, NULL), ')');
+        need_arguments(p, previous, "prev", 1, 1);
+        return previous;
+    }
     struct expr *e = make(p, EXPR_FUNCTION, 0, NULL);
     struct bytes name = parse__dotted_name(p);
     const struct gfunction *f = e->function = gfunction_find(name);
@@ -474,5 +483,11 @@ struct expr *parse__expr(struct parser *p)
 
 struct expr *parse__where(struct parser *p)
 {
-    return take_word(p, "WHERE") ? parse__expr(p) : NULL;
+    if (!take_word(p, "WHERE")) return NULL;
+    struct expr *e = parse__expr(p);
+    if (token_is(p->t, "NOT"))
+        compiler_fail(
+            p->cc, p->t->start,
+            "Invalid usage of 'NOT' filter: write x IS NOT NULL, or put NOT before the condition");
+    return e;
 }

@@ -58,6 +58,6 @@ struct variable *check__use(struct checker *k, const struct symbol *symbol)
 void check__is_new(struct checker *k, const struct symbol *symbol, uint32_t at)
 {
     if (check__use(k, symbol) != NULL)
-        compiler_fail(k->cc, at, "Variable `%.*s` is already declared: choose another name",
+        compiler_fail(k->cc, at, "Variable `%.*s` already declared: choose another name",
                       QUOTED(symbol->text));
 }

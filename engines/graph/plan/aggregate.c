@@ -55,7 +55,8 @@ static bool add_to_percentile(struct run *r, const struct expr *e, struct accumu
     struct gvalue p;
     if (!eval(r, e->args.at[1], &p)) return false;
     if (!is_number(p) || !(real_of(p) >= 0 && real_of(p) <= 1))
-        return gctx_fail(r->c, "ArgumentError: a percentile is a number from 0.0 to 1.0");
+        return gctx_fail(r->c,
+                         "ArgumentError: a percentile must be a number in the range 0.0 to 1.0");
     a->percentile = real_of(p);
     return collection_add(r, &a->values, v);
 }

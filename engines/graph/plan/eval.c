@@ -159,6 +159,18 @@ static bool eval_unary(struct run *r, const struct expr *e, struct gvalue *out)
     return true;
 }
 
+static bool eval_previous(struct run *r, const struct expr *e, struct gvalue *out)
+{
+    struct previous *last = &r->previous[e->index];
+    struct gvalue now;
+    if (!eval(r, e->args.at[0], &now)) return false;
+    *out = last->value;
+    if (!gv_copy(r->c, &r->c->scratch, out)) return false;
+    gpool_free(r->c, &last->pool);
+    last->value = now;
+    return gv_copy(r->c, &last->pool, &last->value);
+}
+
 static bool eval_binary(struct run *r, const struct expr *e, struct gvalue *out)
 {
     struct gvalue a, b;
@@ -286,6 +298,7 @@ static bool (*const evaluators[EXPR_KIND_COUNT])(struct run *r, const struct exp
     [EXPR_NOT] = eval_logic,
     [EXPR_IS_NULL] = eval_unary,
     [EXPR_NEGATE] = eval_unary,
+    [EXPR_PREVIOUS] = eval_previous,
     [EXPR_COMPARE] = eval_binary,
     [EXPR_OPERATE] = eval_binary,
     [EXPR_SLICE] = eval_slice,

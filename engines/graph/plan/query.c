@@ -125,12 +125,16 @@ static bool execute(struct gquery *q)
     r->row = gpool_zeroed(c, &c->scratch, s->slot_count * sizeof *r->row);
     r->states = gpool_zeroed(c, &c->scratch, r->plan->op_count * sizeof *r->states);
     r->parameters = gctx_alloc(c, s->parameters.count * sizeof *r->parameters);
+    if (s->previous_count > 0)
+        r->previous = gpool_zeroed(c, &c->scratch, s->previous_count * sizeof *r->previous);
     if (q->options.mode == GQUERY_PROFILE) {
         r->profile = gpool_zeroed(c, &c->scratch, r->plan->op_count * sizeof *r->profile);
         r->profiled_since = clock_ticks();
     }
     if (c->failed || !bind_parameters(q, r->parameters)) return false;
     bool ok = run_op(r, r->plan->main.first) && (r->profile == NULL || run_explain(r));
+    for (uint32_t i = 0; i < s->previous_count; i++)
+        gpool_free(c, &r->previous[i].pool);
     return ok && !c->failed;
 }
 

@@ -12,14 +12,20 @@
 struct op_profile {
     uint64_t rows, ticks;
 };
+/* What one call of prev() got last. */
+struct previous {
+    struct gvalue value;
+    struct gpool pool;
+};
 struct run {
     struct gctx *c;
     const struct plan *plan;
     const struct gquery_options *options;
     struct gvalue *row, *parameters;
-    void **states;     /* by op.index */
-    struct gpool pool; /* until the statement ends */
-    uint64_t kept;     /* counts run_keep() */
+    void **states;             /* by op.index */
+    struct gpool pool;         /* until the statement ends */
+    uint64_t kept;             /* counts run_keep() */
+    struct previous *previous; /* by expr.index */
     const struct op *stopped_by;
     struct membership *fixed_lists, *constant_lists; /* membership.c */
     struct op_profile *profile;                      /* by op.index; NULL unless it is asked for */

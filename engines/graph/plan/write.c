@@ -9,9 +9,10 @@ static bool add_name(struct run *r, const struct name *name, uint32_t *id_out)
     return *id_out != GRAPH_NONE || graph_name_add(r->c, name->kind, name->symbol->text, id_out);
 }
 
-/* Evaluates the properties of a new element, leaving out nulls. Returns NULL after an error. */
-static struct graph_property *eval_properties(struct run *r, const struct expr *e, bool merging,
-                                              uint32_t *count_out)
+/* Evaluates the properties of a new element, leaving out nulls. `merging` is what MERGE makes, or NULL in CREATE.
+ * Returns NULL after an error. */
+static struct graph_property *eval_properties(struct run *r, const struct expr *e,
+                                              const char *merging, uint32_t *count_out)
 {
     struct gvalue map = gv_null();
     if (e != NULL && !eval_typed(r, e, GV_MAP, &map)) return NULL;
@@ -20,11 +21,11 @@ static struct graph_property *eval_properties(struct run *r, const struct expr *
     for (uint32_t i = 0; properties != NULL && i < map.len; i++) {
         const struct gv_entry *entry = &map.entries[i];
         if (entry->value.type == GV_NULL) {
-            if (!merging) continue;
+            if (merging == NULL) continue;
             gctx_fail(r->c,
-                      "SemanticError: Cannot merge using the null property value of '%.*s': set it "
+                      "SemanticError: Cannot merge %s using null property value for '%.*s': set it "
                       "with ON CREATE SET",
-                      QUOTED(entry->key));
+                      merging, QUOTED(entry->key));
             return NULL;
         }
         struct graph_property *p = &properties[(*count_out)++];
@@ -40,9 +41,8 @@ static bool is_live_node(struct run *r, struct gvalue v)
 {
     if (v.type != GV_NODE && v.type != GV_NULL) return run_mismatch(r, "Node", v);
     return (v.type == GV_NODE && !run_deleted(r, v)) ||
-           gctx_fail(
-               r->c,
-               "EntityNotFound: Failed to create relationship: one of its ends is null or deleted");
+           gctx_fail(r->c, "EntityNotFound: Failed to create relationship; endpoint was not found. "
+                           "One of its ends is null or deleted");
 }
 
 static bool create_element(struct run *r, const struct path *path, uint32_t index, bool merging)
@@ -51,7 +51,9 @@ static bool create_element(struct run *r, const struct path *path, uint32_t inde
     struct gvalue *v = &r->row[e->variable->slot];
     if (!e->declares) return is_live_node(r, *v);
     uint32_t count, *labels = gctx_alloc(r->c, e->labels.count * sizeof *labels);
-    const struct graph_property *properties = eval_properties(r, e->properties, merging, &count);
+    const char *kind = index % 2 == 0 ? "node" : "relationship";
+    const struct graph_property *properties =
+        eval_properties(r, e->properties, merging ? kind : NULL, &count);
     if (labels == NULL || properties == NULL || !gctx_work(r->c, WRITE_WORK)) return false;
     for (uint32_t i = 0; i < e->labels.count; i++)
         if (!add_name(r, e->labels.at[i], &labels[i])) return false;
@@ -119,7 +121,9 @@ static bool set_properties(struct run *r, const struct update *u, struct gvalue 
                            struct gvalue source)
 {
     struct gvalue map;
-    if (source.type == GV_NULL && u->kind == UPDATE_REPLACE) return run_mismatch(r, "Map", source);
+    if (source.type == GV_NULL && u->kind == UPDATE_REPLACE)
+        return gctx_fail(
+            r->c, "TypeError: Type mismatch: expected Map but was Null. " CYPHER_SET_NEEDS_MAP);
     if (!gv_properties(r->c, source, &map) ||
         (u->kind == UPDATE_REPLACE && !remove_others(r, entity, map)))
         return false;
@@ -131,7 +135,7 @@ static bool set_properties(struct run *r, const struct update *u, struct gvalue 
 
 static bool set_labels(struct run *r, const struct update *u, struct gvalue node)
 {
-    if (node.type != GV_NODE) return run_mismatch(r, "Node", node);
+    if (node.type != GV_NODE) return gctx_fail(r->c, "TypeError: " CYPHER_EDGE_HAS_NO_LABELS);
     bool present = u->kind == UPDATE_ADD_LABELS;
     for (uint32_t i = 0; i < u->labels.count; i++) {
         uint32_t label = run_name(r, u->labels.at[i]);
@@ -199,7 +203,10 @@ static bool delete_value(struct run *r, struct gvalue v)
     if (!gctx_work(r->c, WRITE_WORK)) return false;
     if (v.type == GV_NODE || v.type == GV_EDGE) return run_deleted(r, v) || graph_delete(r->c, v);
     if (v.type != GV_PATH && v.type != GV_LIST)
-        return v.type == GV_NULL || run_mismatch(r, "Node, Edge or Path", v);
+        return v.type == GV_NULL ||
+               gctx_fail(r->c,
+                         "TypeError: Delete type mismatch: expected Node, Edge or Path but was %s",
+                         gv_type_name(v.type));
     for (uint32_t i = 0; i < v.len; i += v.type == GV_PATH ? 2 : 1)
         if (!delete_value(r, v.type == GV_PATH ? gv_node(v.ids[i]) : v.items[i])) return false;
     return true;

@@ -120,7 +120,8 @@ static bool make_vectors(struct gctx *c, struct gderived *d, struct gvalue given
                                                    .metric = d->cosine ? VECTOR_COSINE : VECTOR_L2,
                                                    .type = VECTOR_FLOAT32,
                                                    .m = (uint16_t)m.i,
-                                                   .ef_construction = (uint16_t)ef_build.i});
+                                                   .ef_construction = (uint16_t)ef_build.i,
+                                                   .ctx = d});
     return true;
 }
 
@@ -132,9 +133,11 @@ struct gderived *gderived_new(struct gctx *c, const struct graph_index *index)
     buf_init(&d->pending, MEM_ENGINE);
     buf_init(&d->owners, MEM_ENGINE);
     buf_init(&d->log, MEM_ENGINE);
+    buf_init(&d->links.records, MEM_ENGINE);
     if ((index->kind == GRAPH_INDEX_FULLTEXT ? make_text : make_vectors)(c, d, index->options))
         return d;
     mem_free(MEM_ENGINE, d, sizeof *d);
+    if (index->kind == GRAPH_INDEX_VECTOR) gctx_lead_error(c, "Invalid vector index configuration");
     return NULL;
 }
 
@@ -154,12 +157,14 @@ void gderived_free(struct gderived *d)
     buf_free(&d->pending);
     buf_free(&d->owners);
     buf_free(&d->log);
+    buf_free(&d->links.records);
     mem_free(MEM_ENGINE, d, sizeof *d);
 }
 
 size_t gderived_bytes(const struct gderived *d)
 {
-    return sizeof *d + d->pages.cap + d->pending.cap + d->owners.cap + d->log.cap + d->entry_bytes +
+    return sizeof *d + d->pages.cap + d->pending.cap + d->owners.cap + d->log.cap +
+           d->links.records.cap + d->entry_bytes +
            (d->text != NULL ? text_bytes(d->text) : vectors_bytes(d->vectors));
 }
 
@@ -305,7 +310,7 @@ bool gderived_work(struct gderived *d, struct gctx *c, uint32_t budget_us)
 {
     if (d->pending.len == 0)
         return d->text != NULL ? text_work(d->text, budget_us)
-                               : vectors_work(d->vectors, budget_us);
+                               : gderived__restore_links(d) || vectors_work(d->vectors, budget_us);
     uint64_t began = clock_ticks();
     do {
         uint32_t id = id_at(&d->pending, d->pending.len / sizeof id - 1);

@@ -30,7 +30,16 @@ struct gderived {
     struct vectors *vectors; /* its document numbers are ids */
     uint32_t dimension, ef_runtime;
     bool cosine;
+    struct { /* Saved links that wait for their vectors (links.c). */
+        struct buf records;
+        uint64_t awaited; /* The entities that the graph has yet to reach, or 0. */
+        uint32_t linked;
+        uint32_t name; /* Room for the id that names a vector. */
+    } links;
 };
+
+/* Hands saved links to the index if all their vectors are in it. False: there was nothing to do. */
+bool gderived__restore_links(struct gderived *d);
 
 static inline struct gvalue gderived__entity(const struct gderived *d, uint32_t id)
 {

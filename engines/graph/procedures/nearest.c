@@ -73,7 +73,7 @@ static bool nearest(struct gctx *c, struct gprocedure_call *call, bool edges)
     if (!gproc__expect(c, "the property", call->args[1], GV_STRING) ||
         !gproc__expect_range(c, "k", k, 1, INT64_MAX) || !gv_to_vector(c, call->args[3], &vector) ||
         !gderived__open(c, GRAPH_INDEX_VECTOR, edges, call->args[0], call->args[1], &indexes))
-        return false;
+        return gctx_lead_error(c, "Invalid arguments for procedure");
     const struct gderived *d = indexes.items[0].item;
     if (vector.len != d->dimension)
         return gctx_fail(c, "ArgumentError: Vector dimension mismatch, expected %u but got %u",

@@ -4,7 +4,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-static gproc_run list_procedures;
+static gproc_run list_procedures, list_functions;
 
 // clang-format off
 static const struct gprocedure procedures[] = {
@@ -19,6 +19,9 @@ static const struct gprocedure procedures[] = {
      {"labels", "relTypes", "relCount", "nodeCount", "labelCount", "relTypeCount", "propertyKeyCount"},
      gproc__stats},
     {"dbms.procedures", 0, 0, false, {"name", "mode"}, list_procedures},
+    {"dbms.functions", 0, 0, false,
+     {"name", "return_type", "arguments", "internal", "reducible", "aggregation", "variable_len", "udf"},
+     list_functions},
     {"db.idx.fulltext.createNodeIndex", 2, 255, true, {NULL}, gproc__fulltext_create},
     {"db.idx.fulltext.drop", 1, 1, true, {NULL}, gproc__fulltext_drop},
     {"db.idx.fulltext.queryNodes", 2, 2, false, {"node", "score"}, gproc__fulltext_nodes},
@@ -50,6 +53,54 @@ static bool list_procedures(struct gctx *c, struct gprocedure_call *call)
                                gv_string(bytes_of(procedures[i].writes ? "WRITE" : "READ"))};
         if (!gctx_work(c, 1) || !call->yield(call, row)) return false;
     }
+    return true;
+}
+
+static bool yield_function(struct gctx *c, struct gprocedure_call *call, const struct gfunction *f)
+{
+    char names[1 + COUNT_OF(f->takes)][GV_TYPE_NAMES_BYTES];
+    struct gvalue types[COUNT_OF(names)];
+    uint32_t shown = f->args_max < COUNT_OF(f->takes) ? f->args_max : COUNT_OF(f->takes);
+    for (uint32_t i = 0; i <= shown; i++) {
+        uint32_t set = i == 0 ? f->returns : f->takes[i - 1];
+        types[i] =
+            gv_string(bytes_of(gv_type_names(set != 0 ? set | GV_BIT(GV_NULL) : GV_ANY, names[i])));
+    }
+    struct gvalue about = gv_list(types, 1 + shown);
+    if (!gctx_work(c, 20) || !gv_copy(c, &c->scratch, &about)) return false;
+    bool aggregates = f->run == NULL;
+    return call->yield(call,
+                       (struct gvalue[]){gv_string(bytes_of(f->name)), about.items[0],
+                                         gv_list(about.items + 1, shown), gv_bool(false),
+                                         gv_bool(!aggregates && !f->random), gv_bool(aggregates),
+                                         gv_bool(f->args_max == UINT8_MAX), gv_bool(false)});
+}
+
+static bool list_functions(struct gctx *c, struct gprocedure_call *call)
+{
+    static const struct gfunction aggregates[] = {
+        {"count", 1, 1, .returns = GV_BIT(GV_INT)},
+        {"sum",
+         1,
+         1,
+         {GV_NUMBER | GV_BIT(GV_DURATION)},
+         .returns = GV_NUMBER | GV_BIT(GV_DURATION)},
+        {"avg",
+         1,
+         1,
+         {GV_NUMBER | GV_BIT(GV_DURATION)},
+         .returns = GV_BIT(GV_FLOAT) | GV_BIT(GV_DURATION)},
+        {"min", 1, 1, .returns = 0},
+        {"max", 1, 1, .returns = 0},
+        {"collect", 1, 1, .returns = GV_BIT(GV_LIST)},
+        {"stDev", 1, 1, {GV_NUMBER}, .returns = GV_BIT(GV_FLOAT)},
+        {"stDevP", 1, 1, {GV_NUMBER}, .returns = GV_BIT(GV_FLOAT)},
+        {"percentileCont", 2, 2, {GV_NUMBER, GV_NUMBER}, .returns = GV_BIT(GV_FLOAT)},
+        {"percentileDisc", 2, 2, {GV_NUMBER, GV_NUMBER}, .returns = GV_NUMBER}};
+    for (size_t i = 0; i < COUNT_OF(aggregates); i++)
+        if (!yield_function(c, call, &aggregates[i])) return false;
+    for (uint32_t i = 0; gfunction_at(i) != NULL; i++)
+        if (!yield_function(c, call, gfunction_at(i))) return false;
     return true;
 }
 

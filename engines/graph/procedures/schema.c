@@ -1,5 +1,6 @@
 /* engines/graph/procedures/schema.c: lists the names, indexes and constraints of a graph. */
-#include "engines/graph/procedures/procedures_priv.h"
+#include "engines/graph/procedures/derived_priv.h"
+#include "engines/search/vector/saved.h"
 
 #define TEXT(literal) gv_string(BYTES_LIT(literal))
 
@@ -94,6 +95,21 @@ struct listed {
     uint32_t count;
 };
 
+/* Keeps the list in FalkorDB's order, which is RANGE, VECTOR, FULLTEXT. */
+static bool add_kind(struct gctx *c, struct gvalue *list, const struct graph_index *index)
+{
+    struct gvalue *kinds = gctx_alloc(c, (list->len + 1) * sizeof *kinds);
+    if (kinds == NULL) return false;
+    uint32_t place = list->len;
+    if (index->kind == GRAPH_INDEX_RANGE) place = 0;
+    if (place > 0 && bytes_is(gv_bytes(list->items[place - 1]), "FULLTEXT")) place--;
+    for (uint32_t i = 0; i < list->len; i++)
+        kinds[i + (i >= place)] = list->items[i];
+    kinds[place] = kind_of(index);
+    *list = gv_list(kinds, list->len + 1);
+    return true;
+}
+
 static bool yield_indexes(struct gctx *c, struct gprocedure_call *call, const struct listed *all)
 {
     const struct graph_index **in_order = garray_zeroed(c, NULL, all->count, sizeof(void *));
@@ -105,6 +121,7 @@ static bool yield_indexes(struct gctx *c, struct gprocedure_call *call, const st
     for (const struct listed *one = all; one != NULL; one = one->older)
         in_order[one->count - 1] = &one->index;
     struct gidset keys = {0};
+    struct gv_entry restored = {BYTES_LIT("restoredVectors"), gv_null()};
     for (uint32_t i = 0; i < all->count; i++) {
         const struct graph_index *index = in_order[i];
         const struct gid *key = gidset_add(c, &keys, index->keys[0]);
@@ -115,8 +132,12 @@ static bool yield_indexes(struct gctx *c, struct gprocedure_call *call, const st
             types[at] = (struct gv_entry){gv_bytes(names[at]), gv_list(NULL, 0)};
             options[at] = (struct gv_entry){gv_bytes(names[at]), gv_map(NULL, 0)};
         }
-        if (!gv_operate(c, GV_ADD, types[at].value, kind_of(index), &types[at].value)) return false;
-        if (index->kind == GRAPH_INDEX_VECTOR) options[at].value = index->options;
+        if (!add_kind(c, &types[at].value, index)) return false;
+        if (index->kind == GRAPH_INDEX_VECTOR) {
+            options[at].value = index->options;
+            restored.value =
+                gv_int(restored.value.i + (int64_t)vectors_restored(index->derived->vectors));
+        }
         const struct gvalue *given = gv_map_find(index->options, BYTES_LIT("language"));
         if (given != NULL) language = *given;
         given = gv_map_find(index->options, BYTES_LIT("stopwords"));
@@ -130,7 +151,7 @@ static bool yield_indexes(struct gctx *c, struct gprocedure_call *call, const st
                            stopwords,
                            entity_of(&all->index),
                            TEXT("OPERATIONAL"),
-                           gv_map(NULL, 0)};
+                           gv_map(&restored, restored.value.type != GV_NULL)};
     return gv_nest(c, &row[2]) && gv_nest(c, &row[3]) && call->yield(call, row);
 }
 

@@ -1,9 +1,10 @@
 /* engines/graph/store/derived.h: full-text and vector indexes. The store keeps their definitions; their content is derived
- * from the properties, has no versions and is never saved. The store calls these functions, ../procedures defines them. */
+ * from the properties, has no versions, and only the links of a vector index are saved, as a hint. The store calls these functions, ../procedures defines them. */
 #ifndef MOON_GRAPH_DERIVED_H
 #define MOON_GRAPH_DERIVED_H
 
 #include "engines/graph/store/store.h"
+#include "shard/base/buf.h"
 
 /* An empty index. NULL: its options are refused. `index` is borrowed for the call. */
 struct gderived *gderived_new(struct gctx *c, const struct graph_index *index);
@@ -16,6 +17,12 @@ bool gderived_work(struct gderived *d, struct gctx *c, uint32_t budget_us);
 /* A transaction with that number begins; or all with lower numbers have ended. */
 void gderived_txn_begins(struct gderived *d, uint64_t number);
 void gderived_txns_ended(struct gderived *d, uint64_t below);
+/* Appends the next piece of a vector index's links, for a saved graph with so many nodes and edges. The cursor begins at 0.
+ * False: there was none. */
+bool gderived_save_links(struct gderived *d, uint64_t entities, uint64_t *cursor, struct buf *out);
+/* Takes such a piece, which may be any bytes. The links are used once the graph has had that many entities. */
+void gderived_take_links(struct gderived *d, struct bytes piece);
+void gderived_graph_has(struct gderived *d, uint64_t entities);
 size_t gderived_bytes(const struct gderived *d);
 /* When no transaction can see the index any more. */
 void gderived_free(struct gderived *d);

@@ -1,7 +1,10 @@
 /* Changes as bytes (docs/internals/formats/graph.md). They are applied by the same functions that made them. */
 #include "engines/cdc/json.h"
+#include "engines/graph/store/derived.h"
 #include "engines/graph/store/store_priv.h"
 #include "shard/resp/to_json.h"
+
+#define SAVED_INDEXES 3 /* The place of indexes among the tables of graph_save(). */
 
 enum effect {
     EFFECT_NAME = 1,
@@ -48,13 +51,18 @@ static void put_entity(struct buf *out, const struct graph_txn *t, struct gvalue
         gcodec_put_number(out, v.labels[i]);
 }
 
-static void put_index(struct buf *out, const struct gdefinition *d, bool present)
+static void put_index_head(struct buf *out, const struct gdefinition *d)
 {
     put_head(out, EFFECT_INDEX, d->index.edges, d->index.label);
     gcodec_put_number(out, d->index.kind);
     gcodec_put_number(out, d->index.key_count);
     for (uint32_t i = 0; i < d->index.key_count; i++)
         gcodec_put_number(out, d->index.keys[i]);
+}
+
+static void put_index(struct buf *out, const struct gdefinition *d, bool present)
+{
+    put_index_head(out, d);
     buf_add(out, d->options, d->options_len);
     gcodec_put_number(out, present);
 }
@@ -115,6 +123,33 @@ bool graph_save(const struct graph_txn *t, uint64_t *cursor, struct buf *out)
         return true;
     }
     return false;
+}
+
+/* A piece of links is written as a drop of its index, with the piece for options, and the index's creation. A version that
+ * knows no links performs both, which costs little because there are no entities yet. */
+static bool put_links(const struct graph_txn *t, uint32_t index, uint64_t *cursor, struct buf *out)
+{
+    const struct gdefinition *d = graph__slot(&t->now.indexes, index)->index.definition;
+    uint64_t entities = graph_node_count(t, GRAPH_ANY) + graph_edge_count(t, GRAPH_ANY);
+    struct buf piece = {.tag = MEM_EXEC};
+    if (d->index.kind != GRAPH_INDEX_VECTOR ||
+        !gderived_save_links(d->index.derived, entities, cursor, &piece))
+        return false;
+    put_index_head(out, d);
+    buf_add_byte(out, GV_STRING);
+    gcodec_put_bytes(out, buf_bytes(&piece));
+    gcodec_put_number(out, false);
+    put_index(out, d, true);
+    buf_free(&piece);
+    return true;
+}
+
+bool graph_save_with_links(const struct graph_txn *t, uint64_t cursor[static 3], struct buf *out)
+{
+    if (cursor[0] >> 32 == SAVED_INDEXES && put_links(t, (uint32_t)cursor[0] - 1, &cursor[1], out))
+        return true;
+    cursor[1] = 0;
+    return graph_save(t, &cursor[0], out);
 }
 
 /* ---- applying */
@@ -178,6 +213,16 @@ static bool apply_label(struct gctx *c, struct gcodec_reader *r, uint32_t node, 
     return !r->bad && graph_set_label(c, node, label, present);
 }
 
+/* Passes over the creation that follows a piece of links. */
+static void skip_index(struct gctx *c, struct gcodec_reader *r)
+{
+    r->bad |= gcodec_below(r, EFFECT_INDEX + 1) != EFFECT_INDEX;
+    for (int i = 0; i < 5; i++) /* Its variant, label, kind, count of keys and only key. */
+        (void)gcodec_below(r, GRAPH_ANY);
+    (void)gcodec_value(c, r);
+    r->bad |= gcodec_below(r, 2) != 1;
+}
+
 static bool apply_index(struct gctx *c, struct gcodec_reader *r, bool edges, uint32_t label)
 {
     struct graph_index index = {.edges = edges, .label = label};
@@ -193,8 +238,15 @@ static bool apply_index(struct gctx *c, struct gcodec_reader *r, bool edges, uin
         return false;
     uint32_t id = graph__find_index(c->txn, &index);
     if (present) return id == GRAPH_NONE && graph__add_index(c, &index);
-    if (id != GRAPH_NONE) graph__remove_index(c->txn, id);
-    return id != GRAPH_NONE;
+    if (id == GRAPH_NONE) return false;
+    if (index.kind != GRAPH_INDEX_VECTOR || index.options.type != GV_STRING) {
+        graph__remove_index(c->txn, id);
+        return true;
+    }
+    gderived_take_links(graph__slot(&c->txn->now.indexes, id)->index.definition->index.derived,
+                        gv_bytes(index.options));
+    skip_index(c, r);
+    return !r->bad;
 }
 
 static bool apply_one(struct gctx *c, struct gcodec_reader *r)
@@ -294,14 +346,22 @@ static void add_json_created(struct gctx *c, struct buf *out, struct gcodec_read
     cdc_json_field(out, "type", take_number(r));
 }
 
-static void add_json_index(struct gctx *c, struct buf *out, struct gcodec_reader *r)
+/* False: it was a piece of links, which is no change. */
+static bool add_json_index(struct gctx *c, struct buf *out, struct gcodec_reader *r)
 {
     static const char *const kinds[] = {"range", "fulltext", "vector", "unique", "mandatory"};
     buf_addf(out, ",\"kind\":\"%s\"", kinds[gcodec_below(r, COUNT_OF(kinds))]);
     add_json_numbers(out, "keys", r);
     JSON_PUT(out, ",\"options\":");
-    add_json_value(c, out, gcodec_value(c, r));
-    buf_addf(out, ",\"present\":%s", gcodec_below(r, 2) ? "true" : "false");
+    struct gvalue options = gcodec_value(c, r);
+    bool present = gcodec_below(r, 2);
+    if (!present && options.type == GV_STRING) {
+        skip_index(c, r);
+        return false;
+    }
+    add_json_value(c, out, options);
+    buf_addf(out, ",\"present\":%s", present ? "true" : "false");
+    return true;
 }
 
 static void add_json(struct gctx *c, struct buf *out, struct gcodec_reader *r)
@@ -319,10 +379,14 @@ static void add_json(struct gctx *c, struct buf *out, struct gcodec_reader *r)
              variant = gcodec_below(r, COUNT_OF(heads[0]));
     r->bad |= heads[effect][variant][0] == NULL;
     if (r->bad) return;
+    size_t start = out->len;
     buf_addf(out, "{\"op\":\"%s\"", heads[effect][variant][0]);
     cdc_json_field(out, heads[effect][variant][1], take_number(r));
     if (effect == EFFECT_CREATE) add_json_created(c, out, r, variant);
-    if (effect == EFFECT_INDEX) add_json_index(c, out, r);
+    if (effect == EFFECT_INDEX && !add_json_index(c, out, r)) {
+        out->len = start;
+        return;
+    }
     if (effect == EFFECT_LABEL || effect == EFFECT_PROPERTY)
         cdc_json_field(out, effect == EFFECT_LABEL ? "label" : "key", take_number(r));
     if (effect == EFFECT_NAME || effect == EFFECT_PROPERTY) {

@@ -358,6 +358,9 @@ void graph_commit(struct graph_txn *t)
     t->now.bytes += t->heap.fresh_bytes - t->heap.retired_bytes;
     t->graph->version = t->now;
     t->committed = true;
+    for (const struct derived *d = t->graph->derived; t->replays && d != NULL; d = d->next)
+        gderived_graph_has(d->content,
+                           (uint64_t)t->now.entities[0].count + t->now.entities[1].count);
 }
 
 static void end_writer(struct graph *g, struct graph_txn *t)

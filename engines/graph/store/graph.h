@@ -62,6 +62,8 @@ MUST_CHECK enum rc graph_apply(struct graph *g, struct bytes effect);
 bool graph_effect_as_json(struct bytes effect, struct buf *out);
 /* Appends the effect that makes the next element. The cursor begins as zero. False: there was none. */
 bool graph_save(const struct graph_txn *t, uint64_t *cursor, struct buf *out);
+/* The same with the links of vector indexes, which are no content: they save a loader the work of finding them. */
+bool graph_save_with_links(const struct graph_txn *t, uint64_t cursor[static 3], struct buf *out);
 bool graph_check(struct graph *g);
 
 #endif

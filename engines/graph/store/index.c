@@ -181,8 +181,8 @@ static bool check_constraint(struct gctx *c, struct unchecked u)
                          index->edges ? "edge with relationship-type" : "node with label",
                          NAME_ARGS(label), NAME_ARGS(graph_name(t, GRAPH_KEYS, missing)));
     if (index->kind == GRAPH_UNIQUE && missing == GRAPH_NONE && has_duplicate(t, u.index, u.entity))
-        return gctx_fail(c, "unique constraint violation on %s %.*s",
-                         index->edges ? "edge of relationship-type" : "node of type",
+        return gctx_fail(c, "unique constraint violation%s %.*s",
+                         index->edges ? ", on edge of relationship-type" : " on node of type",
                          NAME_ARGS(label));
     return true;
 }

@@ -97,3 +97,14 @@ void gctx_free(struct gctx *c)
         mem_free(MEM_EXEC, b, b->bytes);
     }
 }
+
+bool gctx_lead_error(struct gctx *c, const char *lead)
+{
+    char old[GRAPH_ERROR_BYTES];
+    memcpy(old, c->error, sizeof old);
+    if (strncmp(old, "TypeError: ", 11) != 0 && strncmp(old, "ArgumentError: ", 15) != 0)
+        return false;
+    int class_len = (int)strcspn(old, ":");
+    c->failed = false;
+    return gctx_fail(c, "%.*s: %s%s", class_len, old, lead, old + class_len);
+}

@@ -45,6 +45,9 @@ bool gctx_fits(struct gctx *c, size_t more, const char *advice);
 /* Keeps the first error; returns false. The text begins with openCypher's class: "TypeError: …". */
 bool gctx_fail(struct gctx *c, const char *fmt, ...) PRINTF_LIKE(2, 3);
 
+/* Puts `lead` behind the class of a TypeError or ArgumentError that the context has. Returns false. */
+bool gctx_lead_error(struct gctx *c, const char *lead);
+
 /* Counts work, a unit being about 20 ns (an item of a list, 32 bytes of text). Every loop whose length users choose calls
  * it. The query runs on a stack of its own and MAY BE SUSPENDED in here while the shard serves others, writers to this
  * graph too. False: timed out or cancelled. */

@@ -141,6 +141,11 @@ static bool degree(struct gctx *c, const struct gvalue *args, uint32_t count, bo
     struct gvalue types =
         count == 2 && args[1].type == GV_LIST ? args[1] : gv_list(args + 1, count - 1);
     *out = gv_int(0);
+    if (count > 2 && args[1].type == GV_LIST)
+        return gctx_fail(c,
+                         "ArgumentError: Received %u arguments, expected at most 2: a list of edge "
+                         "types stands alone",
+                         count);
     if (!check_exists(c, args[0])) return false;
     for (uint32_t i = 0; i < types.len; i++) {
         struct gvalue name = types.items[i], repeated = gv_bool(false);
@@ -196,8 +201,8 @@ const struct gfunction gv__entity_functions[] = {
     {"keys", 1, 1, {T_KEYED}, T_LIST, .run = fn_keys},
     {"startNode", 1, 1, {T_EDGE}, T_NODE, .run = fn_start_node},
     {"endNode", 1, 1, {T_EDGE}, T_NODE, .run = fn_end_node},
-    {"indegree", 1, 255, {T_NODE, T_STRING | T_LIST, T_STRING}, T_INT, .run = fn_indegree},
-    {"outdegree", 1, 255, {T_NODE, T_STRING | T_LIST, T_STRING}, T_INT, .run = fn_outdegree},
+    {"indegree", 1, 255, {T_NODE, T_STRING | T_LIST}, T_INT, .run = fn_indegree},
+    {"outdegree", 1, 255, {T_NODE, T_STRING | T_LIST}, T_INT, .run = fn_outdegree},
     {"nodes", 1, 1, {T_PATH}, T_LIST, .run = fn_nodes},
     {"relationships", 1, 1, {T_PATH}, T_LIST, .run = fn_relationships},
     {"length", 1, 1, {T_PATH}, T_INT, .run = fn_length},

@@ -91,8 +91,10 @@ static bool other_arithmetic(struct gctx *c, enum gv_operator op, struct gvalue 
             return temporal_add(c, &t, d) && temporal_value(c, t, out);
         }
     }
-    return gctx_fail(c, "TypeError: Type mismatch: cannot compute %s %c %s", gv_type_name(a.type),
-                     "+-*/%^"[op], gv_type_name(b.type));
+    bool merges = op == GV_ADD && (a.type == GV_MAP || b.type == GV_MAP);
+    return gctx_fail(c, "TypeError: Type mismatch: cannot compute %s %c %s%s", gv_type_name(a.type),
+                     "+-*/%^"[op], gv_type_name(b.type),
+                     merges ? ". Cannot merge a map with a non-map value" : "");
 }
 
 static bool is_in(struct gctx *c, struct gvalue item, struct gvalue list, struct gvalue *out)

@@ -29,8 +29,9 @@ GFUNCTION(fn_point)
         return gv__mismatch(c, "point", GV_NUMBER, gv_is_number(*lat) ? *lon : *lat);
     struct gv_point p = {gv_double(*lat), gv_double(*lon)};
     if (!gv__point_valid(p))
-        return gctx_fail(
-            c, "ArgumentError: latitude must be from -90 to 90, longitude from -180 to 180");
+        return gctx_fail(c, "ArgumentError: %s",
+                         fabs(p.latitude) <= 90 ? "longitude should be within the -180 to 180 range"
+                                                : "latitude should be within the -90 to 90 range");
     return gv__make(c, GV_POINT, bytes_view(&p, sizeof p), out);
 }
 
@@ -52,7 +53,8 @@ bool gv_to_vector(struct gctx *c, struct gvalue v, struct gvalue *out)
     float *floats = gv__alloc(c, v.len, sizeof *floats);
     if (floats == NULL) return false;
     for (uint32_t i = 0; i < v.len; i++) {
-        if (!gv_is_number(v.items[i])) return gv__mismatch(c, "a vector", GV_NUMBER, v.items[i]);
+        if (!gv_is_number(v.items[i]))
+            return gv__mismatch(c, "vectorf32 expects an array of numbers", GV_NUMBER, v.items[i]);
         if (!(fabs(gv_double(v.items[i])) <= (double)FLT_MAX))
             return gctx_fail(c, "ArgumentError: item %u of a vector is not a finite 32-bit float",
                              i);

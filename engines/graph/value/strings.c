@@ -58,8 +58,8 @@ static bool substring(struct gctx *c, struct gvalue s, int64_t start, int64_t le
                       struct gvalue *out)
 {
     if (start < 0 || length < 0)
-        return gctx_fail(
-            c, "ArgumentError: the start and the length of a substring must not be negative");
+        return gctx_fail(c, "ArgumentError: %s must be a non-negative integer",
+                         start < 0 ? "start" : "length");
     size_t from = 0;
     skip(c, s, &from, start);
     size_t to = from;

@@ -16,17 +16,35 @@ const char *gv_type_name(enum gv_type type)
     return names[type];
 }
 
+const char *gv_type_names(uint32_t types, char out[static GV_TYPE_NAMES_BYTES])
+{
+    static const uint8_t order[GV_TYPE_COUNT] = {
+        GV_MAP,   GV_NODE, GV_EDGE,       GV_LIST,     GV_PATH,   GV_DATETIME, GV_LOCAL_DATETIME,
+        GV_DATE,  GV_TIME, GV_LOCAL_TIME, GV_DURATION, GV_STRING, GV_BOOL,     GV_INT,
+        GV_FLOAT, GV_NULL, GV_POINT,      GV_VECTOR};
+    /* Where both fit, one word stands for the type with a zone and the one without. */
+    bool any_datetime = type_in(GV_DATETIME, types) && type_in(GV_LOCAL_DATETIME, types);
+    if (any_datetime) types &= ~GV_BIT(GV_LOCAL_DATETIME);
+    if (type_in(GV_TIME, types)) types &= ~GV_BIT(GV_LOCAL_TIME);
+    const char *last_joint = __builtin_popcount(types) > 2 ? ", or " : " or ";
+    size_t len = 0;
+    *out = '\0';
+    for (size_t i = 0; i < COUNT_OF(order); i++) {
+        if (!type_in(order[i], types)) continue;
+        types &= ~GV_BIT(order[i]);
+        const char *joint = len == 0 ? "" : types != 0 ? ", " : last_joint;
+        const char *name =
+            order[i] == GV_DATETIME && any_datetime ? "Datetime" : gv_type_name(order[i]);
+        len += (size_t)snprintf(out + len, GV_TYPE_NAMES_BYTES - len, "%s%s", joint, name);
+    }
+    return out;
+}
+
 bool gv__mismatch(struct gctx *c, const char *where, uint32_t expected, struct gvalue got)
 {
-    char names[GV_TYPE_COUNT * 16] = "";
-    size_t len = 0;
-    for (uint32_t left = expected; left != 0; left &= left - 1) {
-        const char *joint = len == 0 ? "" : (left & (left - 1)) == 0 ? " or " : ", ";
-        len += (size_t)snprintf(names + len, sizeof names - len, "%s%s", joint,
-                                gv_type_name((enum gv_type)__builtin_ctz(left)));
-    }
-    return gctx_fail(c, "TypeError: Type mismatch: expected %s but was %s (%s)", names,
-                     gv_type_name(got.type), where);
+    char names[GV_TYPE_NAMES_BYTES];
+    return gctx_fail(c, "TypeError: Type mismatch: expected %s but was %s (%s)",
+                     gv_type_names(expected, names), gv_type_name(got.type), where);
 }
 
 bool gv__overflow(struct gctx *c)

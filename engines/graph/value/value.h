@@ -100,6 +100,9 @@ static inline struct gvalue gv_map(const struct gv_entry *entries, uint32_t coun
 bool gv_nest(struct gctx *c, struct gvalue *v);
 
 const char *gv_type_name(enum gv_type type); /* "Integer" */
+/* Names a set of types in the order and the words of FalkorDB's errors: "List, String, or Null". */
+#define GV_TYPE_NAMES_BYTES ((size_t)GV_TYPE_COUNT * 18)
+const char *gv_type_names(uint32_t types, char out[static GV_TYPE_NAMES_BYTES]);
 /* Replaces what *v points to by a deep copy in `pool`. */
 bool gv_copy(struct gctx *c, struct gpool *pool, struct gvalue *v);
 
@@ -168,13 +171,17 @@ bool gv_properties(struct gctx *c, struct gvalue v, struct gvalue *out);
 struct gfunction {
     const char *name;
     uint8_t args_min, args_max; /* 255: any number */
-    uint32_t takes
-        [3]; /* types of the arguments, the third for all later ones too; 0: any. Null always fits. */
+    /* The types of the arguments, the third for all later ones too; 0: any. Null always fits. */
+    uint32_t takes[3];
     uint32_t returns; /* 0: any */
     bool random;      /* differs from call to call */
     bool takes_null;  /* else a null argument gives null without a call */
     bool (*run)(struct gctx *c, const struct gvalue *args, uint32_t count, struct gvalue *out);
 };
+/* The types that an error names for that argument. As in FalkorDB, it leaves out Null for a count or a position. */
+uint32_t gfunction_takes(const struct gfunction *f, uint32_t index);
+/* The functions in a fixed order, and NULL after the last. */
+const struct gfunction *gfunction_at(uint32_t index);
 /* Any case; with its namespace: "date.truncate". */
 const struct gfunction *gfunction_find(struct bytes name);
 /* Checks the types of the arguments, then runs it. */

@@ -1,0 +1,64 @@
+"""What FalkorDB adds to openCypher, and the words of its errors, which its users' programs match."""
+import pytest
+
+from moonlib.resp import ReplyError
+
+
+def test_prev_is_the_value_of_the_row_before(g):
+    assert g.rows("UNWIND [1, 2, 3] AS x RETURN prev(x), prev(prev([toString(x)]))") == [[None, None], [1, None], [2, ["1"]]]
+    assert g.rows("UNWIND [3, 3, 4, 4, 3] AS x WITH x WHERE coalesce(prev(x), 0) <> x RETURN collect(x)") == [[[3, 4, 3]]]
+
+
+def test_a_condition_on_a_chain_holds_for_each_relationship(g):
+    g.rows("CREATE ({n: 1})-[:R {w: 1}]->({n: 2})-[:R {w: 5}]->({n: 3})-[:R {w: 6}]->({n: 4})")
+    for options in (), ("--no-optimizer",):
+        assert g.rows("MATCH (a)-[e*]->(b) WHERE e.w > 1 AND size(e) < 3 RETURN a.n, b.n ORDER BY a.n, b.n", *options) == [[2, 3], [2, 4], [3, 4]]
+        assert g.rows("MATCH (a)-[e*2]->(b) WHERE e.w = a.n OR e.w = 5 RETURN a.n, b.n", *options) == [[1, 3]]
+        assert g.rows("MATCH (a)-[e*2]->() WHERE any(e IN e WHERE e.w = 6) RETURN a.n", *options) == [[2]]
+
+
+def test_create_may_repeat_the_labels_of_a_bound_node(g):
+    g.rows("CREATE (a:A:B)-[:R]->(b:C), (a:B)-[:R]->(b:C)")
+    g.rows("MATCH (a:A), (b:C) MERGE (b:C)-[:S]->(a:A)")
+    assert g.rows("MATCH (n) RETURN count(n), sum(outdegree(n))") == [[2, 3]]
+
+
+def test_prefixes_and_semicolons_may_repeat(g):
+    assert g.rows("CYPHER a=1 CYPHER CYPHER cypher=2 RETURN $a + $cypher;;") == [[3]]
+
+
+def test_functions_are_listed(g):
+    listed = {name: rest for name, *rest in g.rows("CALL dbms.functions() YIELD name, return_type, arguments, aggregation, variable_len")}
+    assert listed["left"] == ["String or Null", ["String or Null", "Integer or Null"], False, False]
+    assert listed["count"][2] and listed["coalesce"][3]
+    for name in listed:
+        with pytest.raises(ReplyError, match="Received 300 arguments|not defined"):
+            g.value(f"{name}({', '.join(['x'] * 300)})")
+
+
+def test_the_words_of_errors(g):
+    g.rows("CREATE (:A {v: 1})-[:R]->()")
+    for statement, words in {
+        " ": "empty query",
+        "RETURN 2; RETURN 3": "more than one statement",
+        "RETURN 2 MATCH (n)": "Unexpected clause following RETURN",
+        "RETURN reverse(2)": "expected List, String, or Null but was Integer",
+        "UNWIND [2] AS x RETURN left('a', toString(x))": "expected Integer but was String",
+        "MATCH (n:A) RETURN toIntegerList(n.v)": "expected List or Null but was Integer",
+        "MATCH (n) WHERE n.v NOT IN [1] RETURN n": "Invalid usage of 'NOT'",
+        "MATCH (n) WHERE 2 RETURN n": "Expected boolean predicate",
+        "MATCH (n) SET n.v.part = 2": "has no parts",
+        "MATCH (n:A) CREATE (n:B)-[:R]->()": "bound variable 'n' can't be redeclared in a CREATE",
+        "MATCH (n:A|B) MERGE (n:A)-[:R]->()": "bound variable 'n' can't be redeclared in a MERGE",
+        "MATCH ()-[r]->() UNWIND [r] AS x SET x:B": "expected Node but was Relationship",
+        "MERGE ()-[:R {v: null}]->()": "Cannot merge relationship using null property value",
+        "RETURN sum(count(1))": "aggregate functions inside of aggregate functions",
+        "RETURN single(x IN [1])": "'SINGLE' function requires a WHERE predicate",
+        "RETURN -99999999999999999999": "Integer overflow '-99999999999999999999'",
+        "CREATE INDEX FOR (n:A) ON (m.v)": "'m' not defined",
+        "CREATE VECTOR INDEX FOR (n:A) ON (n.v) OPTIONS {dimension: 'x'}": "^TypeError: Invalid vector index configuration: Type mismatch",
+    }.items():
+        with pytest.raises(ReplyError, match=words):
+            g.rows(statement)
+    with pytest.raises(ReplyError, match="cannot contain duplicates"):
+        g.client.call("GRAPH.CONSTRAINT", "CREATE", "g", "UNIQUE", "NODE", "A", "PROPERTIES", 2, "v", "v")
