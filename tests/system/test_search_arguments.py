@@ -251,3 +251,21 @@ def test_a_result_is_partial_only_on_request_and_with_a_warning(c):
     finally:
         c.call("CONFIG", "SET", "search-on-timeout", "fail")
     assert "Timeout limit" in refusal(c, *slow)
+
+
+def test_an_index_has_up_to_128_text_fields(c):
+    schema = [word for i in range(128) for word in (f"t{i}", "TEXT", *["NOSTEM"] * (i == 100))]
+    c.call("FT.CREATE", "i", "SCHEMA", *schema)
+    assert "limited to 128 TEXT fields" in refused(c, "FT.ALTER i SCHEMA ADD more TEXT")
+    has = {key: {key % 128, key % 3} if key % 2 else {key % 64} for key in range(900)}
+    c.pipeline([("HSET", key, *[word for i in fields for word in (f"t{i}", "red moons")]) for key, fields in has.items()])
+    for _ in range(2):
+        for asked in [{0}, {63}, {65}, {127}, {5, 99, 101}]:
+            names = "|".join(f"t{i}" for i in asked)
+            expected = [key for key, fields in has.items() if fields & asked]
+            assert [found(c, f"@{names}:{query}") for query in ("moon", '"red moons"', "moo*")] == [expected] * 3, asked
+        c.call("DEL", *range(400))
+        has = {key: fields for key, fields in has.items() if key >= 400}
+        c.call("FT.COMPACT", "i")
+    c.call("HSET", 1, "t100", "suns")
+    assert (found(c, "sun"), found(c, "@t100:suns")) == ([], [1])

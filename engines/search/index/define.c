@@ -311,8 +311,10 @@ static bool read_field(struct definition *d, struct args *a, struct buf *why)
     if (f->kind == FIELD_TEXT) f->text = d->texts_count++;
     d->fields_count++;
     if (d->fields_count <= INDEX_FIELDS_MAX && d->texts_count <= TEXT_FIELDS_MAX) return true;
-    buf_addf(why, "Schema is limited to %u fields, %u of them TEXT", INDEX_FIELDS_MAX,
-             TEXT_FIELDS_MAX);
+    if (d->texts_count > TEXT_FIELDS_MAX)
+        buf_addf(why, "Schema is limited to %u TEXT fields", TEXT_FIELDS_MAX);
+    else
+        buf_addf(why, "Schema is limited to %u fields", INDEX_FIELDS_MAX);
     return false;
 }
 

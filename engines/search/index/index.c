@@ -110,8 +110,8 @@ static void make_text(struct index *ix)
         const struct field *f = &d->fields[i];
         if (f->kind != FIELD_TEXT) continue;
         o.weights[f->text] = f->weight;
-        if (f->no_stem) o.no_stem |= UINT64_C(1) << f->text;
-        if (f->phonetic) o.phonetic |= UINT64_C(1) << f->text;
+        if (f->no_stem) o.no_stem |= field_bit(f->text);
+        if (f->phonetic) o.phonetic |= field_bit(f->text);
     }
     ix->text = text_new(&o);
 }

@@ -634,16 +634,28 @@ static struct node *read_comparison(struct parser *p, struct args fields)
 
 static struct node *read_part(struct parser *p, struct args fields);
 
-static struct node *read_field(struct parser *p)
+/* It is not inlined, so that its array is not on the stack of every level of a deep query. */
+static __attribute__((noinline)) bool read_field_names(struct parser *p, struct args *out)
 {
-    struct bytes *names = arena_alloc(p->arena, TEXT_FIELDS_MAX * sizeof *names);
-    struct args fields = {.v = names};
+    UNINITIALIZED struct bytes names[TEXT_FIELDS_MAX];
+    struct args fields = {0};
     do {
         p->at++; /* the `@` or the `|` */
-        if (fields.count == TEXT_FIELDS_MAX) return refuse(p, "Query names too many fields");
+        if (fields.count == TEXT_FIELDS_MAX)
+            return refuse(p, "Query names too many fields") != NULL;
         names[fields.count] = read_name(p);
-        if (names[fields.count++].len == 0) return syntax(p);
+        if (names[fields.count++].len == 0) return syntax(p) != NULL;
     } while (peek(p) == '|');
+    *out = fields;
+    out->v = memcpy(arena_alloc(p->arena, fields.count * sizeof *names), names,
+                    fields.count * sizeof *names);
+    return true;
+}
+
+static struct node *read_field(struct parser *p)
+{
+    struct args fields;
+    if (!read_field_names(p, &fields)) return NULL;
     skip_space(p);
     if (peek(p) != ':') return read_comparison(p, fields);
     p->at++;

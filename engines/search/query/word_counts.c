@@ -11,12 +11,12 @@ static bool is_pattern(const struct node *n)
     return n->kind == NODE_WORD && how != TEXT_WORD && how != TEXT_EXACT && how != TEXT_PHRASE;
 }
 
-static uint64_t text_fields(const struct definition *d, const struct args *names)
+static field_bits text_fields(const struct definition *d, const struct args *names)
 {
-    uint64_t bits = names->count == 0 ? UINT64_MAX : 0;
+    field_bits bits = names->count == 0 ? ALL_FIELDS : 0;
     for (uint32_t i = 0; i < names->count; i++) {
         const struct field *f = definition_field(d, names->v[i]);
-        if (f != NULL && f->kind == FIELD_TEXT) bits |= UINT64_C(1) << f->text;
+        if (f != NULL && f->kind == FIELD_TEXT) bits |= field_bit(f->text);
     }
     return bits;
 }

@@ -53,20 +53,21 @@ static void add_bits(const uint32_t *at, uint32_t from, uint32_t to, uint64_t *b
 }
 
 /* Drops those without the word in one of the fields. */
-static void only_fields(const struct postings *in, uint32_t block, uint64_t fields, struct run *run)
+static void only_fields(const struct postings *in, uint32_t block, field_bits fields,
+                        struct run *run)
 {
     UNINITIALIZED uint64_t has[BLOCK_DOCS];
     uint32_t kept = 0;
-    postings_read_fields(in, block, has);
+    postings_read_among(in, block, fields, has);
     for (uint32_t i = 0; i < run->count; i++) {
         run->docs[kept] = run->docs[i];
         run->tfs[kept] = run->tfs[i];
-        kept += (has[i] & fields) != 0;
+        kept += has[i] != 0;
     }
     run->count = kept;
 }
 
-void text__read(const struct postings *in, uint32_t block, uint64_t fields, struct run *out)
+void text__read(const struct postings *in, uint32_t block, field_bits fields, struct run *out)
 {
     postings_read(in, block, out);
     if (fields != 0) only_fields(in, block, fields, out);
@@ -82,7 +83,7 @@ static bool has_any(const uint64_t *bits, uint32_t base, uint32_t first, uint32_
     return any != 0;
 }
 
-static void look_at_run(const struct leg *leg, uint32_t block, uint64_t fields,
+static void look_at_run(const struct leg *leg, uint32_t block, field_bits fields,
                         const struct worth *worth, const struct chunk *c, struct run *run,
                         struct doc_window *w)
 {
@@ -103,7 +104,7 @@ static void look_at_run(const struct leg *leg, uint32_t block, uint64_t fields,
     add_scores(leg, worth, c, run, from, to, w->scores);
 }
 
-void text__look(const struct text *t, struct leg *leg, uint64_t fields, const struct worth *worth,
+void text__look(const struct text *t, struct leg *leg, field_bits fields, const struct worth *worth,
                 struct doc_window *w)
 {
     const struct postings *in = &leg->term->in;
@@ -265,7 +266,7 @@ void text__bound(const struct text *t, struct leg *leg, const struct worth *wort
 struct any {
     struct part part;
     struct text *text;
-    uint64_t fields; /* 0: any */
+    field_bits fields; /* 0: any */
     struct worth worth;
     uint32_t count;
     struct leg legs[];
@@ -309,7 +310,7 @@ static void any_free(struct part *p)
     mem_free(MEM_ENGINE, a, sizeof *a + a->count * sizeof a->legs[0]);
 }
 
-static struct part *any_new(struct text *t, const struct picks *picks, uint64_t fields,
+static struct part *any_new(struct text *t, const struct picks *picks, field_bits fields,
                             struct counts *counts, const struct worth *worth)
 {
     static const struct part_ops ops = {.look = any_look,
@@ -368,7 +369,7 @@ struct part *text_part(struct text *t, const struct text_term *term, struct byte
     struct worth worth = worth_by(t, scorer);
     struct counts rare;
     text__counts_open(&rare, counts, scorer);
-    uint64_t all = UINT64_MAX >> (64 - t->fields);
+    field_bits all = ALL_FIELDS >> (TEXT_FIELDS_MAX - t->fields);
     struct text_term q = *term;
     q.fields = (q.fields & all) == all ? 0 : q.fields;
     struct asked asked = {.slots = NULL};

@@ -8,7 +8,7 @@
 /* A leg that goes from document to document. */
 struct reader {
     struct leg leg;
-    uint64_t fields; /* 0: any */
+    field_bits fields; /* 0: any */
     bool scored;
     bool placed;    /* a word: stems have no places */
     uint32_t block; /* the one that was read, when the word had so many documents */
@@ -152,8 +152,8 @@ static bool fits(struct phrase *p, uint32_t doc)
 static bool reader_in_fields(const struct reader *r)
 {
     UNINITIALIZED uint64_t has[BLOCK_DOCS];
-    postings_read_fields(&r->leg.term->in, r->block, has);
-    return (has[r->i] & r->fields) != 0;
+    postings_read_among(&r->leg.term->in, r->block, r->fields, has);
+    return has[r->i] != 0;
 }
 
 static double score(struct phrase *p, uint32_t doc)
@@ -262,7 +262,7 @@ static void phrase_free(struct part *part)
 
 /* ---- making */
 
-static void add_reader(struct slot *s, struct term *term, uint64_t fields, struct counts *counts,
+static void add_reader(struct slot *s, struct term *term, field_bits fields, struct counts *counts,
                        bool scored)
 {
     struct reader *r = &s->readers[s->count++];
@@ -283,7 +283,7 @@ static bool has(const struct picks *picks, const struct term *term)
 
 /* A stem has no positions, so all of its words are read. */
 static void slot_open(struct slot *s, const struct text *t, const struct picks *picks,
-                      uint64_t fields, struct counts *counts)
+                      field_bits fields, struct counts *counts)
 {
     uint32_t most = picks->count;
     for (uint32_t i = 0; i < picks->count; i++) {
@@ -294,7 +294,7 @@ static void slot_open(struct slot *s, const struct text *t, const struct picks *
     *s = (struct slot){.readers = NULL};
     if (most == 0) return; /* a word that no document has */
     s->readers = mem_alloc(MEM_ENGINE, most * sizeof *s->readers);
-    uint64_t stemmed = (fields == 0 ? UINT64_MAX : fields) & ~t->no_stem;
+    field_bits stemmed = (fields == 0 ? ALL_FIELDS : fields) & ~t->no_stem;
     for (uint32_t i = 0; i < picks->count; i++) {
         struct term *term = picks->terms[i];
         add_reader(s, term, fields, counts, true);

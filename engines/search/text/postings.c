@@ -7,6 +7,9 @@
 /* ---- the tail: records of (document − the one before) · 4, plus 2 if the frequency is not 1, plus 1 if the fields are not the
  * first alone; then these two as far as they are there, each less 1; then the length of the places, and the places */
 
+/* This stands for the fields if one beyond the first 64 is among them. All their bits follow. */
+#define WIDE_FIELDS UINT64_MAX
+
 struct record {
     struct posting posting;
     uint32_t places_at; /* their length is there */
@@ -34,6 +37,10 @@ HOT_INLINE const uint8_t *next_record(const struct postings *p, const uint8_t *a
     v = 0;
     if ((head & 1) != 0) at = take(at, end, &v);
     out->posting.fields = v + 1;
+    if (unlikely(v == WIDE_FIELDS)) {
+        memcpy(&out->posting.fields, at, sizeof(field_bits));
+        at += sizeof(field_bits);
+    }
     out->places_at = (uint32_t)(at - p->tail);
     at = take(at, end, &v);
     out->posting.places = bytes_view(at, v);
@@ -70,6 +77,13 @@ static uint8_t *column_put(uint8_t *to, uint32_t bytes, uint64_t v)
     return to + bytes;
 }
 
+static uint8_t *fields_put(uint8_t *to, uint32_t bytes, field_bits fields)
+{
+    if (likely(bytes < sizeof fields)) return column_put(to, bytes, (uint64_t)fields - 1);
+    memcpy(to, &fields, sizeof fields);
+    return to + bytes;
+}
+
 static size_t columns_bytes(const struct block *b)
 {
     return BLOCK_DOCS * (size_t)(b->doc_bytes + b->tf_bytes + b->fields_bytes);
@@ -87,19 +101,21 @@ static void seal(struct postings *p, uint64_t *bytes)
     uint32_t full = full_blocks(p) - 1; /* this one is counted already */
     struct record r = {.posting.doc = full == 0 ? 0 : p->blocks[full - 1].last};
     const uint8_t *at = p->tail;
-    uint64_t tfs = 0, fields = 0;
+    uint64_t tfs = 0;
+    field_bits fields = 0, any_fields = 0;
     struct block b = {.last = p->last};
     for (uint32_t i = 0; i < BLOCK_DOCS; i++) {
         at = next_record(p, at, &r);
         records[i] = r;
         tfs |= r.posting.tf - 1;
         fields |= r.posting.fields - 1;
+        any_fields |= r.posting.fields;
         b.places_len += (uint32_t)(at - p->tail) - r.places_at;
     }
     b.first = records[0].posting.doc;
     b.doc_bytes = width_of(b.last - b.first);
     b.tf_bytes = width_of(tfs);
-    b.fields_bytes = width_of(fields);
+    b.fields_bytes = any_fields > UINT64_MAX ? sizeof fields : width_of((uint64_t)fields);
     b.data = mem_alloc(MEM_ENGINE, data_bytes(&b));
     *bytes += data_bytes(&b);
     uint8_t *to = b.data;
@@ -108,7 +124,7 @@ static void seal(struct postings *p, uint64_t *bytes)
     for (uint32_t i = 0; i < BLOCK_DOCS; i++)
         to = column_put(to, b.tf_bytes, records[i].posting.tf - 1);
     for (uint32_t i = 0; i < BLOCK_DOCS; i++)
-        to = column_put(to, b.fields_bytes, records[i].posting.fields - 1);
+        to = fields_put(to, b.fields_bytes, records[i].posting.fields);
     for (uint32_t i = 0; i < BLOCK_DOCS; i++) {
         struct bytes places = records[i].posting.places;
         to = varint_put(to, places.len);
@@ -146,14 +162,17 @@ void postings_add(struct postings *p, const struct posting *new, uint64_t *bytes
     assert(p->docs == 0 || new->doc > p->last);
     assert(new->tf != 0);
     assert(new->fields != 0);
-    bool has_tf = new->tf != 1, has_fields = new->fields != 1;
+    bool has_tf = new->tf != 1, has_fields = new->fields != 1, is_wide = new->fields > UINT64_MAX;
+    uint64_t fields = is_wide ? WIDE_FIELDS : (uint64_t) new->fields - 1;
     uint64_t head = (uint64_t)(new->doc - p->last) << 2 | (uint64_t)has_tf << 1 | has_fields;
     uint32_t len = varint_len(head) + (has_tf ? varint_len(new->tf - 1) : 0) +
-                   (has_fields ? varint_len(new->fields - 1) : 0) + varint_len(new->places.len) +
+                   (has_fields ? varint_len(fields) : 0) +
+                   (is_wide ? (uint32_t)sizeof new->fields : 0) + varint_len(new->places.len) +
                    (uint32_t) new->places.len;
     uint8_t *to = varint_put(tail_room(p, len, bytes), head);
     if (has_tf) to = varint_put(to, new->tf - 1);
-    if (has_fields) to = varint_put(to, new->fields - 1);
+    if (has_fields) to = varint_put(to, fields);
+    if (unlikely(is_wide)) to = mempcpy(to, &new->fields, sizeof new->fields);
     to = varint_put(to, new->places.len);
     if (new->places.len != 0) memcpy(to, new->places.data, new->places.len);
     p->tail_len += len;
@@ -256,17 +275,22 @@ void postings_read(const struct postings *p, uint32_t block, struct run *out)
     }
 }
 
-void postings_read_fields(const struct postings *p, uint32_t block, uint64_t *out)
+void postings_read_fields(const struct postings *p, uint32_t block, bool high, uint64_t *out)
 {
     if (block < full_blocks(p)) {
         const struct block *b = &p->blocks[block];
         const uint8_t *column = b->data + BLOCK_DOCS * (size_t)(b->doc_bytes + b->tf_bytes);
         uint32_t bytes = b->fields_bytes;
-        uint64_t mask = bytes == 0 ? 0 : UINT64_MAX >> (64 - 8 * bytes);
+        bool is_wide = bytes == sizeof(field_bits);
+        uint64_t mask = is_wide              ? UINT64_MAX
+                        : bytes == 0 || high ? 0
+                                             : UINT64_MAX >> (64 - 8 * bytes);
+        uint64_t more = !is_wide && !high;
+        if (is_wide && high) column += sizeof *out;
         for (uint32_t i = 0; i < BLOCK_DOCS; i++) {
             uint64_t v;
             memcpy(&v, column + i * bytes, sizeof v); /* data_bytes() leaves room for it */
-            out[i] = (v & mask) + 1;
+            out[i] = (v & mask) + more;
         }
         return;
     }
@@ -274,7 +298,7 @@ void postings_read_fields(const struct postings *p, uint32_t block, uint64_t *ou
     const uint8_t *at = p->tail;
     for (uint32_t i = 0; i < p->docs % BLOCK_DOCS; i++) {
         at = next_record(p, at, &r);
-        out[i] = r.posting.fields;
+        out[i] = (uint64_t)(high ? r.posting.fields >> 64 : r.posting.fields);
     }
 }
 
@@ -309,4 +333,17 @@ struct bytes postings_places(const struct postings *p, uint32_t block, uint32_t 
     uint64_t len;
     at = (uint32_t)(take(start + at, end, &len) - start);
     return bytes_view(start + at, len);
+}
+
+void postings_read_among(const struct postings *p, uint32_t block, field_bits fields, uint64_t *out)
+{
+    uint32_t count = block < full_blocks(p) ? BLOCK_DOCS : p->docs % BLOCK_DOCS;
+    postings_read_fields(p, block, false, out);
+    for (uint32_t i = 0; i < count; i++)
+        out[i] &= (uint64_t)fields;
+    if (likely(fields <= UINT64_MAX)) return;
+    UNINITIALIZED uint64_t high[BLOCK_DOCS];
+    postings_read_fields(p, block, true, high);
+    for (uint32_t i = 0; i < count; i++)
+        out[i] |= high[i] & (uint64_t)(fields >> 64);
 }

@@ -3,12 +3,13 @@
 #ifndef MOON_SEARCH_POSTINGS_H
 #define MOON_SEARCH_POSTINGS_H
 
+#include "engines/search/text/field_bits.h"
 #include "shard/base/bytes.h"
 
 #define BLOCK_DOCS 128u
 
 /* BLOCK_DOCS documents. `data`: three columns of numbers (document − first, frequency − 1, fields − 1), each as narrow as its
- * widest number allows: 0 (all are 0), 1, 2, 4 or 8 bytes; behind them the places of each document, their length in front. */
+ * widest number allows: 0 (all are 0), 1, 2, 4 or 8 bytes (16 for fields); behind them the places of each document, their length in front. */
 struct block {
     uint8_t *data;
     uint32_t first, last; /* documents */
@@ -30,7 +31,7 @@ struct postings {
 
 struct posting {
     uint32_t doc, tf;
-    uint64_t fields;
+    field_bits fields;
     struct bytes places;
 };
 /* Documents ascend. `bytes`: the memory in use, corrected. */
@@ -52,7 +53,11 @@ struct run {
     uint32_t docs[BLOCK_DOCS], tfs[BLOCK_DOCS];
 };
 void postings_read(const struct postings *p, uint32_t block, struct run *out);
-void postings_read_fields(const struct postings *p, uint32_t block, uint64_t *out);
+/* Reads the bits of the first 64 fields, or with `high` those of the others. */
+void postings_read_fields(const struct postings *p, uint32_t block, bool high, uint64_t *out);
+/* Sets a number for each document, which is 0 unless it has the word in one of the fields. */
+void postings_read_among(const struct postings *p, uint32_t block, field_bits fields,
+                         uint64_t *out);
 /* Where the places of each document begin, for postings_places(). */
 void postings_read_places(const struct postings *p, uint32_t block, uint32_t *out);
 struct bytes postings_places(const struct postings *p, uint32_t block, uint32_t at);

@@ -205,7 +205,7 @@ static void put_stem(struct text *t, struct term *stem, uint32_t field)
     if (stem == NULL) return;
     struct entry *e = entry_of(t, stem);
     e->tf += t->stem_tf[field];
-    e->fields |= UINT64_C(1) << field;
+    e->fields |= field_bit(field);
 }
 
 /* Such a stem does not know its words, so it keeps their places itself. */
@@ -220,7 +220,7 @@ static void put_foreign_stem(struct text *t, const struct term *word, uint32_t f
 
 static void put_word(struct text *t, struct term *term, uint32_t field, uint32_t at)
 {
-    uint64_t bit = UINT64_C(1) << field;
+    field_bits bit = field_bit(field);
     struct entry *e = entry_of(t, term);
     e->tf += t->word_tf[field];
     e->fields |= bit;
@@ -391,13 +391,15 @@ static bool clean_block(struct text *t)
     const struct postings *in = &t->cleaned->in;
     uint32_t block = t->cleaned_blocks++;
     UNINITIALIZED struct run run;
-    UNINITIALIZED uint64_t fields[BLOCK_DOCS];
+    UNINITIALIZED uint64_t low[BLOCK_DOCS], high[BLOCK_DOCS];
     UNINITIALIZED uint32_t places[BLOCK_DOCS];
     postings_read(in, block, &run);
-    postings_read_fields(in, block, fields);
+    postings_read_fields(in, block, false, low);
+    postings_read_fields(in, block, true, high);
     postings_read_places(in, block, places);
     for (uint32_t i = 0; i < run.count; i++) {
-        struct posting p = {.doc = run.docs[i], .tf = run.tfs[i], .fields = fields[i]};
+        struct posting p = {
+            .doc = run.docs[i], .tf = run.tfs[i], .fields = (field_bits)high[i] << 64 | low[i]};
         p.places = postings_places(in, block, places[i]);
         if (text__live(t, p.doc)) add_posting(t, &t->fresh, &p);
     }

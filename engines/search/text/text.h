@@ -2,12 +2,12 @@
 #ifndef MOON_SEARCH_TEXT_H
 #define MOON_SEARCH_TEXT_H
 
+#include "engines/search/text/field_bits.h"
 #include "engines/search/window.h"
 #include "shard/base/attr.h"
 #include "shard/base/bytes.h"
 #include "shard/base/rc.h"
 
-#define TEXT_FIELDS_MAX 64u
 /* An empty value of a field with INDEXEMPTY is indexed as this character, which nobody types. */
 #define EMPTY_WORD 1
 #define EMPTY_TEXT BYTES_LIT("\\\x01")
@@ -18,8 +18,8 @@ struct text_opts {
     uint32_t stop_words_count;
     uint32_t fields;
     double weights[TEXT_FIELDS_MAX];
-    uint64_t no_stem;           /* bits of fields */
-    uint64_t phonetic;          /* likewise */
+    field_bits no_stem;         /* bits of fields */
+    field_bits phonetic;        /* likewise */
     uint32_t stemmed_bytes_min; /* 0: the usual 4 */
     bool no_offsets;
     double k1, b; /* of BM25 */
@@ -75,7 +75,7 @@ struct text_term {
     struct bytes
         text; /* as typed, with its backslashes, without marks; PHRASE: the words between the quotes */
     uint8_t distance;      /* FUZZY: 1 … 4 */
-    uint64_t fields;       /* bits */
+    field_bits fields;     /* bits */
     int32_t slop;          /* PHRASE: words between, in all; -1: any number */
     struct bytes language; /* of its stems; empty: that of the index */
     bool in_order;

@@ -41,7 +41,7 @@ struct entry {
     struct term *term;
     uint64_t tf;
     uint32_t first, last; /* places, from 1; 0: none */
-    uint64_t fields;
+    field_bits fields;
 };
 struct place {
     uint32_t at, next;
@@ -82,7 +82,7 @@ struct text {
     uint32_t cleaned_blocks;
     uint32_t fields;
     uint32_t word_tf[TEXT_FIELDS_MAX], stem_tf[TEXT_FIELDS_MAX];
-    uint64_t no_stem, phonetic;
+    field_bits no_stem, phonetic;
     uint32_t stemmed_bytes_min;
     uint8_t *stem_room;      /* WORD_BYTES_MAX */
     uint64_t terms, records; /* For text_figures(), without the open document. */
@@ -197,7 +197,7 @@ static inline uint32_t worth_words(const struct worth *s, const struct chunk *c,
     return s->by_most ? c->most[i] : c->words[i];
 }
 /* Adds the documents of the leg to the window, those with the word in one of the fields; 0: in any. */
-void text__look(const struct text *t, struct leg *leg, uint64_t fields, const struct worth *worth,
+void text__look(const struct text *t, struct leg *leg, field_bits fields, const struct worth *worth,
                 struct doc_window *w);
 /* As part_ops.bound. */
 void text__bound(const struct text *t, struct leg *leg, const struct worth *worth, uint32_t base,
@@ -205,7 +205,7 @@ void text__bound(const struct text *t, struct leg *leg, const struct worth *wort
 /* Notes the cost of the last full block of `in`. */
 void text__rate_block(const struct text *t, struct postings *in);
 /* Reads the documents of a block that have the word in one of the fields. 0 means any field. */
-void text__read(const struct postings *in, uint32_t block, uint64_t fields, struct run *out);
+void text__read(const struct postings *in, uint32_t block, field_bits fields, struct run *out);
 void text__only_live(const struct text *t, struct doc_window *w);
 /* The first document at or behind base that the leg may have. */
 uint32_t text__next(struct leg *leg, uint32_t base);
