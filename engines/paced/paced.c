@@ -11,6 +11,8 @@
 #include "shard/base/clock.h"
 
 #define STEPS_AT_ONCE 256u /* between two looks at the clock */
+#define COPY_STEP 512u
+#define COPIED_AT_ONCE (STEPS_AT_ONCE * COPY_STEP)
 
 static _Thread_local struct paced *running;
 
@@ -19,6 +21,26 @@ void pace(void)
     struct paced *p = running;
     if (p != NULL && ++p->steps % STEPS_AT_ONCE == 0 && clock_mono_ns(&clock_real) >= p->until)
         fiber_suspend(p->fiber);
+}
+
+void *paced_grow(enum mem_tag tag, void *block, size_t old_bytes, size_t new_bytes)
+{
+    if (running == NULL || old_bytes < COPIED_AT_ONCE)
+        return mem_resize(tag, block, old_bytes, new_bytes);
+    uint8_t *grown = mem_alloc(tag, new_bytes);
+    for (size_t at = 0; at < old_bytes; at += COPY_STEP, pace())
+        memcpy(grown + at, (uint8_t *)block + at,
+               old_bytes - at < COPY_STEP ? old_bytes - at : COPY_STEP);
+    mem_free(tag, block, old_bytes);
+    return grown;
+}
+
+void paced_room(struct buf *b, size_t more)
+{
+    if (b->cap - b->len >= more || b->len < COPIED_AT_ONCE) return;
+    size_t cap = mem_good_size(2 * b->cap + more);
+    b->data = paced_grow(b->tag, b->data, b->cap, cap);
+    b->cap = cap;
 }
 
 bool pace_is_cancelled(void)

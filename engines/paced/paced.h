@@ -24,6 +24,10 @@ static inline bool paced_is_running(const struct paced *p)
 }
 /* One small step was done. Outside of paced_run() it does nothing. */
 void pace(void);
+/* As mem_resize() to a larger size, but it copies a large block in steps. */
+void *paced_grow(enum mem_tag tag, void *block, size_t old_bytes, size_t new_bytes);
+/* Grows a large buffer that way if it lacks so much room. A small one is left to grow by itself. */
+void paced_room(struct buf *b, size_t more);
 /* True if nobody wants the result any more. The work may then end early. */
 bool pace_is_cancelled(void);
 

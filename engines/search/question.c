@@ -2,6 +2,7 @@
 
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/query/plan.h"
+#include "shard/exec/engines.h"
 
 void question_write(struct buf *out, enum question kind, uint8_t db, const struct bytes *argv,
                     uint32_t argc)
@@ -96,9 +97,33 @@ struct kept_parts keep_parts(const struct bytes *parts, uint32_t count, bool cop
     for (uint32_t i = 0; i < count; i++)
         bytes += parts[i].len;
     kept.are_long = bytes > (size_t)LONG_ITEMS * 64;
-    for (uint32_t i = 0; i < count; i++)
-        kept.v[i] = copies || kept.are_long ? copy_bytes(parts[i], arena) : parts[i];
+    if (kept.are_long)
+        kept.taken =
+            memset(arena_alloc(arena, count * sizeof *kept.taken), 0, count * sizeof *kept.taken);
+    for (uint32_t i = 0; i < count; i++) {
+        bool stays = kept.are_long ? engine_take_part(parts[i], &kept.taken[i]) : !copies;
+        kept.v[i] = stays ? parts[i] : copy_bytes(parts[i], arena);
+    }
     return kept;
+}
+
+void kept_parts_free(struct kept_parts *kept)
+{
+    for (uint32_t i = 0; kept->taken != NULL && i < kept->count; i++)
+        buf_free(&kept->taken[i]);
+    *kept = (struct kept_parts){0};
+}
+
+void reply_take(struct reply *r, struct buf *wire)
+{
+    if (r->out->len == 0 && r->out->tag == wire->tag && !r->muted && !r->may_refuse) {
+        struct buf empty = *r->out;
+        *r->out = *wire;
+        *wire = empty;
+    } else {
+        reply_raw(r, buf_bytes(wire));
+    }
+    buf_free(wire);
 }
 
 void answer_error(struct buf *out, const char *text)

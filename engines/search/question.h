@@ -50,10 +50,14 @@ struct kept_parts {
     struct bytes *v;
     uint32_t count;
     bool are_long;
+    struct buf *taken; /* By part, or NULL: the buffers that were moved here instead of copied. */
 };
 /* `copies`: also short ones are copied into the arena; else those stay where they are. */
 struct kept_parts keep_parts(const struct bytes *parts, uint32_t count, bool copies,
                              struct arena *arena);
+void kept_parts_free(struct kept_parts *kept); /* Before their arena. */
+/* As reply_raw(), but it moves the bytes if it can. It frees `wire`. */
+void reply_take(struct reply *r, struct buf *wire);
 #define LONG_ITEMS 1024u /* hits or rows: sorting and writing more takes several slices */
 
 /* Clients look for the words of RediSearch 2, or for those of Redis 8.10 and Valkey. */

@@ -1,6 +1,7 @@
 /* engines/search/search.c: the engine: what the shard tells of its keys goes into the indexes that cover them. */
 #include "engines/search/search.h"
 #include "engines/engines.h"
+#include "engines/search/index/emptying.h"
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/records.h"
 
@@ -340,6 +341,8 @@ bool search_build(struct engine_state *e, struct index *ix, uint64_t until)
 {
     struct scan s = {.e = e, .ix = ix};
     if (!ix->scans) return true;
+    if (unlikely(until == UINT64_MAX)) emptying_end(ix);
+    if (unlikely(ix->emptying != NULL) && emptying_goes_on(ix)) return false;
     assert(ix->is_busy && !ix->dropped);
     engine_listen(e->host,
                   true); /* After a start, a query may come before the first slice of work. */

@@ -5,6 +5,7 @@
 #include "shard/base/bytes.h"
 
 struct db_key;
+struct exec;
 struct record;
 struct request;
 struct shard;
@@ -16,6 +17,14 @@ bool search_covers(struct shard *s, const struct db_key *key);
 /* Returns how many documents have changed on the shard since the last call. One that changed
  * several times in a row counts once. */
 uint64_t search_take_changed(struct shard *s);
+
+/* True if the request drops an index with its keys. Slices of that can run before it on all shards,
+ * with its arguments. Each slice that leaves more to do raises search_unfinished_slices(). */
+bool search_drops_keys(const struct request *rq);
+bool search_may_have_many(
+    const struct shard *s); /* So many documents that this pays. Any thread. */
+void search_run_drop_slice(struct exec *x);
+uint64_t search_unfinished_slices(void);
 
 /* The following functions take a request of the FT.* family that asks all shards. */
 /* True if the key has a prefix of the request's index. */

@@ -7,6 +7,7 @@
 #include "engines/search/version.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/dispatch_priv.h"
+#include "node/dispatch/drop.h"
 #include "shard/base/budget.h"
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
@@ -114,6 +115,7 @@ static size_t question_bytes(void)
 static void cancel_closed(struct conn *c)
 {
     assert(worker_is_held(c->worker));
+    drop_conn_closed(c);
     const struct questions *all = part_state(c->worker, questions);
     for (struct question *q = all->first; q != NULL; q = q->next) {
         if (q->conn != c) continue;

@@ -8,6 +8,7 @@
 #include "node/dispatch/admit.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/borrow.h"
+#include "node/dispatch/drop.h"
 #include "node/dispatch/multishard_priv.h"
 #include "shard/exec/links.h"
 
@@ -415,7 +416,8 @@ static void place(struct worker *w, struct conn *c, struct request *rq)
     case SPREAD_EVERY_SUM:
     case SPREAD_EVERY_CONCAT:
     case SPREAD_EVERY_OK:
-        if (admit_passes(ADMIT_SLICES, c, rq)) dispatch_everywhere(w, c, rq);
+        if (admit_passes(ADMIT_SLICES, c, rq) && !drop_in_slices(w, c, rq))
+            dispatch_everywhere(w, c, rq);
         return;
     case SPREAD_CURSOR:
         if (held_back(w, c, rq)) return;

@@ -5,6 +5,9 @@
 #include "node/dispatch/backpressure.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/multishard_priv.h"
+#include "shard/exec/engines.h"
+
+#define MOVED_BYTES_MIN (256u << 10)
 
 /* Per-worker state for a join that asks all workers again; the last join then writes the reply.
  * Mailbox space was checked only before the first call, so a follow-up call may have to wait for
@@ -347,13 +350,32 @@ static bool run_join(struct worker *w, struct everywhere *e, struct call *call)
     a->asked = false;
     a->follows = NULL;
     uint64_t begin_ticks = clock_ticks();
+    engine_joined = (struct engine_joined){e->out, e->count};
     e->join(call, e->arg, parts, e->count);
+    engine_joined.count = 0;
     uint64_t ticks = clock_ticks() - begin_ticks;
     a->joins = NULL;
     if (a->open == e) a->open = NULL;
     w->shard.ticks = clock_ticks(); /* Do not charge this time to the next command. */
     count_join(w, e, a->follows, ticks, call->reply->out->len);
     return a->asked;
+}
+
+/* A large reply becomes the connection's output buffer, because copying it would pause the shard. */
+static void answer_joined(struct conn *c, uint32_t pend, struct buf *joined)
+{
+    if (joined->len < MOVED_BYTES_MIN || c->out.len > 0 || conn_pend_at(c, pend) == NULL ||
+        !conn_is_next(c, pend)) {
+        conn_answer(c, pend, buf_bytes(joined));
+        return;
+    }
+    assert(conn_pend_at(c, pend)->parts_left == 1);
+    buf_free(&c->out);
+    mem_retag(joined->tag, c->out.tag, (int64_t)joined->cap);
+    joined->tag = c->out.tag;
+    c->out = *joined;
+    buf_init(joined, MEM_REPLY);
+    conn_answered(c, 0);
 }
 
 void everywhere__part_done(struct worker *w, struct everywhere *e)
@@ -376,7 +398,7 @@ void everywhere__part_done(struct worker *w, struct everywhere *e)
         if (e->in_exec)
             multi__element(c, e->pend, e->element, buf_bytes(&joined));
         else
-            conn_answer(c, e->pend, buf_bytes(&joined));
+            answer_joined(c, e->pend, &joined);
     }
     buf_free(&joined);
     for (uint32_t i = 0; i < e->count; i++)

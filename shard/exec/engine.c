@@ -524,6 +524,20 @@ bool engine_answer_held(struct shard *s, const struct engine *engine, struct eng
     return more;
 }
 
+_Thread_local struct engine_joined engine_joined;
+
+bool engine_take_part(struct bytes part, struct buf *out)
+{
+    for (uint32_t i = 0; i < engine_joined.count; i++) {
+        struct buf *own = &engine_joined.parts[i];
+        if ((uintptr_t)part.data - (uintptr_t)own->data >= own->len) continue;
+        *out = *own;
+        buf_init(own, own->tag);
+        return true;
+    }
+    return false;
+}
+
 void engine_set_ask(engine_ask_all *ask)
 {
     ask_all = ask;

@@ -69,6 +69,16 @@ typedef void engine_ask_all(struct call *c, const struct engine *engine, struct 
                             engine_join *join, void *arg);
 void engine_set_ask(engine_ask_all *ask);
 
+/* During a join: the buffers in which this node's shards have answered, if the join may keep them. */
+struct engine_joined {
+    struct buf *parts;
+    uint32_t count;
+};
+extern _Thread_local struct engine_joined engine_joined;
+/* Moves the buffer in which `part` lies to the caller, who then need not copy a large one. Returns
+ * false if it cannot be moved. */
+bool engine_take_part(struct bytes part, struct buf *out);
+
 /* Checks the invariants of all engines of a shard, for tests. */
 MUST_CHECK bool engines_check(const struct shard *s, struct buf *why_out);
 

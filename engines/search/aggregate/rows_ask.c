@@ -44,6 +44,7 @@ struct result {
 static void result_free(struct result *s)
 {
     buf_free(&s->why);
+    kept_parts_free(&s->parts);
     if (s->fused != NULL) hits_free(&s->fused->hits);
     if (s->fused != NULL && s->fused->hybrid != NULL) hybrid_free(s->fused->hybrid);
     arena_free(&s->arena);
@@ -309,7 +310,7 @@ static void send_long_page(struct call *c, void *page)
     }
     c->reply->start = c->reply->out->len;
     c->reply->too_large = p->reply.too_large;
-    if (!p->reply.too_large) reply_raw(c->reply, buf_bytes(&p->wire));
+    if (!p->reply.too_large) reply_take(c->reply, &p->wire);
     end_page(c, p);
 }
 
@@ -728,6 +729,7 @@ static void join_rows(struct call *c, void *arg, const struct bytes *parts, uint
     guard_set_timeout(&s->guard, s->a.find.timeout_ms);
     /* The answers are freed when this function returns, so work that goes on later needs copies. */
     bool in_slices = groups_again(&s->a);
+    kept_parts_free(&s->parts);
     s->parts = keep_parts(part, count, in_slices || s->a.with_cursor || s->a.loads_late, &s->arena);
     paced_call(c, in_slices || s->parts.are_long, run, ran, s);
 }

@@ -29,6 +29,7 @@ struct part *tags_part(struct tags *t, enum tags_how how, struct bytes tag);
 void tags_each(const struct tags *t, struct bytes from, bool (*each)(void *ctx, struct bytes tag),
                void *ctx);
 uint64_t tags_count(const struct tags *t);
+uint64_t tags_name_bytes(const struct tags *t); /* The sum of their lengths. */
 uint64_t tags_bytes(const struct tags *t);
 
 /* ---- labels: the whole value of a field, one for each document */

@@ -19,8 +19,9 @@ struct tag {
 
 struct tags {
     struct tags_opts opts;
-    struct bptree tree;            /* all of one score, so by name */
-    uint64_t bytes;                /* of tags and their sets */
+    struct bptree tree; /* all of one score, so by name */
+    uint64_t bytes;     /* of tags and their sets */
+    uint64_t name_bytes;
     struct buf folded;             /* the value at hand, in lower case */
     uint64_t changes;              /* how often a tag came or went */
     uint64_t freed, all_freed;     /* at its end: tags so far, and in all */
@@ -58,6 +59,7 @@ struct tags *tags_new(const struct tags_opts *opts)
 static void free_tag(struct tags *t, struct tag *tag)
 {
     t->bytes -= sizeof *tag + tag->len;
+    t->name_bytes -= tag->len;
     t->changes++;
     docset_free(&tag->docs);
     mem_free(MEM_ENGINE, tag, sizeof *tag + tag->len);
@@ -107,6 +109,7 @@ static struct tag *make(struct tags *t, struct bytes name)
     if (name.len > 0) memcpy(tag->name, name.data, name.len);
     if (!bptree_try_insert(&t->tree, 0, tag, name_of)) mem_die(sizeof *tag);
     t->bytes += sizeof *tag + name.len;
+    t->name_bytes += name.len;
     t->changes++;
     return tag;
 }
@@ -208,6 +211,11 @@ void tags_each(const struct tags *t, struct bytes from, bool (*each)(void *ctx, 
 uint64_t tags_count(const struct tags *t)
 {
     return t->tree.count;
+}
+
+uint64_t tags_name_bytes(const struct tags *t)
+{
+    return t->name_bytes;
 }
 
 uint64_t tags_bytes(const struct tags *t)

@@ -3,6 +3,7 @@
  * Each change has a number, one more than the last, and is a record in the WAL of every shard, all of one transaction: a crash
  * leaves all of them or none (docs/internals/formats/journal.md, the cut). A start with another number of shards reads several logs, each of
  * which tells all; what has a number that was seen is then passed over. A checkpoint tells what there is under one number. */
+#include "engines/search/index/emptying.h"
 #include "engines/search/index/past.h"
 #include "engines/search/records.h"
 #include "engines/search/search.h"
@@ -64,6 +65,7 @@ static void set_alias(struct engine_state *e, uint8_t db, struct bytes name, str
 
 static void drop(struct engine_state *e, struct index *ix)
 {
+    emptying_end(ix);
     past_drop_views(e, ix);
     ix->dropped = true;
     ix->next = e->dropped;
@@ -152,6 +154,7 @@ void catalog_free(struct engine_state *e)
     coverage_free(&e->coverage);
     while (e->indexes != NULL) {
         struct index *ix = e->indexes;
+        emptying_end(ix);
         e->indexes = ix->next;
         ix->next = e->dropped;
         e->dropped = ix;
@@ -458,9 +461,10 @@ static void run_drop(struct exec *x, bool deletes)
         reply_done_already(x, "Unknown Index name");
         return;
     }
-    if (deletes) (void)search_build(e, ix, UINT64_MAX);
+    if (deletes && ix->emptying == NULL) (void)search_build(e, ix, UINT64_MAX);
     exec_log_group_begin(x);
-    if (!deletes || drop_with_keys(e, x, ix)) {
+    if (!deletes ||
+        ((ix->emptying == NULL || emptying_finish(x, ix)) && drop_with_keys(e, x, ix))) {
         log_change(e, RECORD_DROP, ix->def->db, &ix->def->name, 1);
         past_retain(x, ix->def, false);
         if (!deletes) drop_index(e, ix->def->db, ix->def->name);

@@ -229,7 +229,7 @@ static void on_tick(struct timer *t)
     struct engine_state *e = container_of(t, struct engine_state, graphs.tick);
     for (struct index **link = &e->indexes; *link != NULL; link = &(*link)->next) {
         if (!index_is_abandoned(*link)) continue;
-        if (++(*link)->abandoned_ticks < ABANDONED_TICKS)
+        if ((*link)->emptying != NULL || ++(*link)->abandoned_ticks < ABANDONED_TICKS)
             arm_tick(e);
         else
             catalog_restart(e, link);

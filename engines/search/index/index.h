@@ -59,8 +59,9 @@ struct index {
     struct text *text;        /* of all TEXT fields; NULL: there is none */
     bool scans; /* keys that were there before it are still being read, from `cursor` on */
     uint64_t cursor;
-    uint64_t failures;               /* documents that could not be indexed */
-    struct buf error, error_key;     /* the last one */
+    struct emptying *emptying;   /* emptying.h; NULL unless it is being dropped with its keys. */
+    uint64_t failures;           /* documents that could not be indexed */
+    struct buf error, error_key; /* the last one */
     struct failures *field_failures; /* the same by field; NULL: there were none */
     uint64_t uses;
     uint8_t dialects; /* A bit for each dialect that a query has used. */

@@ -400,9 +400,17 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     return true;
 }
 
-static void prune(void *finding)
+/* True if many hits have to be pruned, or will soon need more room. */
+static bool need_upkeep(const struct hits *h)
 {
-    hits_prune(&((struct finding *)finding)->hits);
+    return h->prunes_later &&
+           (hits_are_many(h) || (h->count > LONG_ITEMS && h->count > h->cap / 4 * 3));
+}
+
+static void keep_up(void *finding)
+{
+    struct hits *h = &((struct finding *)finding)->hits;
+    hits_are_many(h) ? hits_prune(h) : hits_grow(h);
 }
 
 static void write_found(void *finding)
@@ -422,9 +430,8 @@ static void write_found(void *finding)
 /* True: call again. */
 static bool find_some(struct finding *f, bool may_pace, uint64_t until)
 {
-    if (!f->matched &&
-        (paced_is_running(&f->paced) || (f->hits.prunes_later && hits_are_many(&f->hits)))) {
-        (void)paced_run(&f->paced, prune, f, until);
+    if (!f->matched && (paced_is_running(&f->paced) || need_upkeep(&f->hits))) {
+        (void)paced_run(&f->paced, keep_up, f, until);
         return true;
     }
     if (f->mode == FIND_FIELDS) begin_showing(&f->show, &f->w, f->ix);

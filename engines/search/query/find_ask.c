@@ -12,6 +12,7 @@ void asking_free(struct asking *a)
 {
     if (a->hybrid != NULL) hybrid_free(a->hybrid);
     hits_free(&a->hits);
+    kept_parts_free(&a->parts);
     arena_free(&a->arena);
     mem_free(MEM_EXEC, a, sizeof *a);
 }
@@ -154,6 +155,7 @@ void asking_reply_resp2(struct reply *r, const struct asking *a, const struct by
     for (uint32_t i = 0; i < a->hits.count; i++, pace()) {
         const struct hit *one = &a->hits.v[i];
         struct bytes own = fields != NULL ? fields[i] : BYTES_LIT("");
+        paced_room(r->out, one->key.len + own.len + ITEM_ROOM);
         reply_bulk(r, one->key);
         if (f->with_scores) reply_score(r, a, one, &own);
         if (f->with_raw_ids) reply_i64(r, (int64_t)one->place + 1);
@@ -179,6 +181,7 @@ static void reply_maps(struct reply *r, const struct asking *a, const struct byt
     for (uint32_t i = 0; i < a->hits.count; i++, pace()) {
         const struct hit *one = &a->hits.v[i];
         struct bytes own = fields != NULL ? fields[i] : BYTES_LIT("");
+        paced_room(r->out, one->key.len + own.len + ITEM_ROOM);
         reply_map(r, 2 + f->with_scores + f->with_raw_ids + f->with_payloads + f->with_sort_keys +
                          !f->no_content);
         reply_status(r, "id");
@@ -240,8 +243,7 @@ static void write_long(void *long_reply)
 static void send_long(struct call *c, void *long_reply)
 {
     struct long_reply *l = long_reply;
-    if (c->conn != NULL) reply_raw(c->reply, buf_bytes(&l->wire));
-    buf_free(&l->wire);
+    reply_take(c->reply, &l->wire);
     asking_free(l->asking);
 }
 
@@ -308,8 +310,11 @@ static void join_load(struct call *c, void *arg, const struct bytes *parts, uint
         return;
     }
     /* A long reply is written after the parts are freed. */
-    for (uint32_t i = 0; a->hits.count > LONG_ITEMS && i < count; i++)
-        part[i] = copy_bytes(part[i], &a->arena);
+    if (a->hits.count > LONG_ITEMS) {
+        kept_parts_free(&a->parts); /* The hits have copies of what they need. */
+        a->parts = keep_parts(part, count, true, &a->arena);
+        memcpy(part, a->parts.v, count * sizeof *part);
+    }
     for (uint32_t i = 0; i < count; i++)
         for (struct reader r = {part[i].data, part[i].data + part[i].len}; r.at < r.end;) {
             struct hit *one = &a->hits.v[read_u32(&r)];
@@ -445,6 +450,7 @@ static void join_find(struct call *c, void *arg, const struct bytes *parts, uint
         give_up(c, a);
         return;
     }
+    kept_parts_free(&a->parts);
     a->parts = keep_parts(part, count, false, &a->arena);
     paced_call(c, a->parts.are_long, collect, collected, a);
 }

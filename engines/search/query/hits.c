@@ -151,14 +151,17 @@ bool hits_want(const struct hits *h, const struct hit *one)
     return is_wanted(h, one);
 }
 
+void hits_grow(struct hits *h)
+{
+    uint32_t cap = h->cap == 0 ? 16 : h->cap * 2;
+    h->v = paced_grow(MEM_EXEC, h->v, h->cap * sizeof *h->v, cap * sizeof *h->v);
+    h->cap = cap;
+}
+
 void hits_add(struct hits *h, const struct hit *one)
 {
     if (!is_wanted(h, one)) return;
-    if (h->count == h->cap) {
-        uint32_t cap = h->cap == 0 ? 16 : h->cap * 2;
-        h->v = mem_resize(MEM_EXEC, h->v, h->cap * sizeof *h->v, cap * sizeof *h->v);
-        h->cap = cap;
-    }
+    if (h->count == h->cap) hits_grow(h);
     h->v[h->count] = *one;
     copy_texts(h, &h->v[h->count++]);
     if (hits_are_many(h) && !h->prunes_later) hits_prune(h);
@@ -231,6 +234,7 @@ void hits_write(const struct hits *h, bool with_stamps, struct buf *out)
     write_u32(out, h->count | (with_stamps ? HAS_STAMPS : 0));
     for (uint32_t i = 0; i < h->count; i++, pace()) {
         const struct hit *one = &h->v[i];
+        paced_room(out, one->key.len + one->text.len + one->fields.len + ITEM_ROOM);
         write_u64(out, one->place);
         write_bytes(out, one->key);
         write_bytes(out, one->text);

@@ -5,7 +5,8 @@
 #include "shard/base/arena.h"
 #include "shard/base/buf.h"
 
-#define YIELDS_MAX 8u /* distances that a query gives names to */
+#define ITEM_ROOM 2048u /* What one item of a long answer takes beside its texts, at most. */
+#define YIELDS_MAX 8u   /* distances that a query gives names to */
 
 enum order_by { BY_SCORE, BY_DISTANCE, BY_NUMBER, BY_TEXT };
 struct order {
@@ -47,6 +48,8 @@ static inline bool hits_are_many(const struct hits *h)
 {
     return h->count / 2 >= h->keep && h->count >= 16;
 }
+/* Doubles the room for hits, in steps if it is paced. hits_add() does so when it has to. */
+void hits_grow(struct hits *h);
 void hits_prune(struct hits *h);
 void hits_sort(struct hits *h); /* in order, `keep` at most */
 

@@ -39,8 +39,13 @@ static bool list_some(struct engine_state *e, const struct asked *q, struct list
         return false;
     }
     if (!search_build(e, ix, l->until) || !stand_ins_expire(ix, l->until)) return true;
+    const struct tags *tags = ix->stores[f - ix->def->fields].tags;
+    /* Growing a large answer later would copy it in one step. */
+    if (l->listed == 0)
+        (void)buf_room(l->out,
+                       (tags_name_bytes(tags) + tags_count(tags) * sizeof(uint64_t)) * 9 / 8);
     l->has_more = false;
-    tags_each(ix->stores[f - ix->def->fields].tags, buf_bytes(&l->from), list_tag, l);
+    tags_each(tags, buf_bytes(&l->from), list_tag, l);
     return l->has_more;
 }
 
@@ -122,7 +127,10 @@ static int64_t merge_parts(struct merging *m, struct reply *r)
         bool is_new = tags == 0 || !bytes_equal(heap->tag, last);
         last = heap->tag;
         tags += is_new;
-        if (is_new && r != NULL) reply_bulk(r, last);
+        if (is_new && r != NULL) {
+            paced_room(r->out, last.len + ITEM_ROOM);
+            reply_bulk(r, last);
+        }
         if (heap->rest.at < heap->rest.end)
             heap->tag = read_bytes(&heap->rest);
         else
@@ -144,8 +152,8 @@ static void write_merged(void *merging)
 static void send_merged(struct call *c, void *merging)
 {
     struct merging *m = merging;
-    if (c->conn != NULL) reply_raw(c->reply, buf_bytes(&m->wire));
-    buf_free(&m->wire);
+    reply_take(c->reply, &m->wire);
+    kept_parts_free(&m->parts);
     arena_free(&m->arena);
     mem_free(MEM_EXEC, m, sizeof *m);
 }

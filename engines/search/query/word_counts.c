@@ -167,6 +167,7 @@ static void added_up(struct call *c, void *joining)
     struct joining *j = joining;
     j->then(c, j->arg, buf_bytes(&j->sum));
     buf_free(&j->sum);
+    kept_parts_free(&j->parts);
     arena_free(&j->arena);
     mem_free(MEM_EXEC, j, sizeof *j);
 }

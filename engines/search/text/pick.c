@@ -5,7 +5,7 @@
 #include "engines/search/text/text_priv.h"
 #include "engines/search/text/words.h"
 
-enum { STEP_LEAVES = 32 }; /* some 3,000 words: 20 to 150 us */
+enum { STEP_LEAVES = 6 }; /* About 600 words. Each that fits costs several cache misses. */
 
 void text__pick(struct picks *p, struct term *term)
 {

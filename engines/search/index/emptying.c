@@ -1,0 +1,158 @@
+#include "engines/search/index/emptying.h"
+
+#include "engines/search/records.h"
+#include "engines/search/version.h"
+#include "shard/base/stat.h"
+#include "shard/exec/engines.h"
+
+#define SLICE_DOCS 256u
+#define ONE_STEP_DOCS 1024u /* A shard with no more documents leaves them to the command itself. */
+#define SCAN_US 500u
+#define PATIENCE_US 2000000u
+#define DEL_RECORD_BYTES 48u /* In the WAL, beside the key. */
+
+struct emptying {
+    struct index *old;
+    struct reading reading; /* It keeps `old` from being freed. */
+    uint32_t next;          /* The document of `old` with which the next slice begins. */
+    uint64_t give_up_ns;
+};
+
+static _Atomic uint64_t unfinished_slices;
+
+uint64_t search_unfinished_slices(void)
+{
+    return unfinished_slices;
+}
+
+void emptying_end(struct index *ix)
+{
+    struct emptying *y = ix->emptying;
+    if (y == NULL) return;
+    index_end_reading(ix->host, y->old, &y->reading);
+    mem_free(MEM_ENGINE, y, sizeof *y);
+    ix->emptying = NULL;
+}
+
+bool emptying_goes_on(struct index *ix)
+{
+    if (ix->emptying != NULL && slice_over(ix->emptying->give_up_ns)) emptying_end(ix);
+    return ix->emptying != NULL;
+}
+
+/* Returns the new index. */
+static struct index *begin(struct engine_state *e, struct index *old)
+{
+    struct emptying *y = mem_zalloc(MEM_ENGINE, sizeof *y);
+    struct index **link = &e->indexes;
+    y->old = old;
+    y->reading.next = old->readings;
+    old->readings = &y->reading;
+    while (*link != old)
+        link = &(*link)->next;
+    catalog_restart(e, link);
+    (*link)->emptying = y;
+    return *link;
+}
+
+struct judged {
+    struct index *ix;
+    bool is_wanted;
+};
+
+static void judge(void *judged, struct record *r)
+{
+    struct judged *j = judged;
+    j->is_wanted = index_wants(j->ix, j->ix->def->db, r);
+}
+
+/* The key may have been replaced by one that is no document. */
+static void delete_doc(struct exec *x, struct index *ix, const struct doc *doc)
+{
+    struct db_key key = db_key(ix->def->db, doc_key(doc));
+    const struct record *r = engine_peek(ix->host, &key);
+    struct judged j = {ix, r != NULL && document_fits(ix->def, r)};
+    if (j.is_wanted && ix->def->filter != NULL)
+        engine_with_value(ix->host, (struct record *)(uintptr_t)r, judge, &j);
+    if (!j.is_wanted) return;
+    struct change c;
+    exec_open(x, key.name, &c);
+    if (c.e.record == NULL) {
+        exec_put_back(x, &c);
+        return;
+    }
+    exec_log(x, &c, OP_DEL, &key.name, 1);
+    exec_delete(x, &c, NOTIFY_GENERIC, "del");
+}
+
+/* Returns the first document from `number` on, or NULL. */
+static const struct doc *doc_from(const struct docs *docs, uint32_t number)
+{
+    for (; number < docs->end; number++) {
+        if (number % WINDOW_DOCS == 0 && (number = docs_next(docs, number)) == NO_DOC) break;
+        if (docs_at(docs, number) != NULL) return docs_at(docs, number);
+    }
+    return NULL;
+}
+
+/* Returns false after replying an error. */
+static bool delete_some(struct exec *x, struct index *ix, uint32_t most)
+{
+    struct emptying *y = ix->emptying;
+    const struct docs *docs = &y->old->docs;
+    const struct doc *doc = doc_from(docs, y->next);
+    size_t bytes = 0;
+    uint32_t count = 0;
+    for (; doc != NULL && count < most; doc = doc_from(docs, doc->number + 1), count++)
+        bytes += doc->len + DEL_RECORD_BYTES;
+    if (count > 0 && !exec_reserve(x, bytes)) return false;
+    for (; count > 0; count--) {
+        doc = doc_from(docs, y->next);
+        y->next = doc->number + 1;
+        delete_doc(x, ix, doc);
+    }
+    return true;
+}
+
+bool emptying_finish(struct exec *x, struct index *ix)
+{
+    if (!delete_some(x, ix, UINT32_MAX)) return false;
+    emptying_end(ix);
+    ix->scans = false;
+    return true;
+}
+
+/* Returns true if there is more to do. */
+static bool run_slice(struct exec *x, struct engine_state *e, struct index *ix)
+{
+    if (ix->emptying == NULL) {
+        if (!search_build(e, ix, slice_until(SCAN_US))) return true;
+        if (ix->docs.count <= ONE_STEP_DOCS) return false;
+        ix = begin(e, ix);
+    }
+    ix->emptying->give_up_ns = slice_until(PATIENCE_US);
+    exec_log_group_begin(x);
+    bool ok = delete_some(x, ix, SLICE_DOCS);
+    exec_log_group_end(x);
+    return ok && doc_from(&ix->emptying->old->docs, ix->emptying->next) != NULL;
+}
+
+void search_run_drop_slice(struct exec *x)
+{
+    struct engine_state *e = engine_state_of(x, &search_engine);
+    struct index *ix = catalog_look(e, x->key.db, x->argv[1]);
+    if (ix != NULL && run_slice(x, e, ix)) unfinished_slices++;
+    if (!x->reply->errored) reply_ok(x->reply);
+}
+
+bool search_may_have_many(const struct shard *s)
+{
+    return stat_get(&engine_state_on(s, &search_engine)->docs_count) > ONE_STEP_DOCS;
+}
+
+bool search_drops_keys(const struct request *rq)
+{
+    bool deletes;
+    return rq->spec->rights == NEEDS_SEARCH_DD &&
+           search_drop_fault(rq->spec, rq->argv, rq->argc, &deletes) == NULL && deletes;
+}
