@@ -4,8 +4,10 @@
 #include "engines/queue/dead_letters.h"
 #include "node/migration/migration.h"
 #include "node/queue/trigger.h"
+#include "shard/db/cold.h"
 
 #define RETRY_MS 50 /* Retry delay while the queue may not be changed, or its trigger still runs. */
+#define READ_POLL_MS 2 /* Retry delay while its dead letters are read from disk. */
 #define RELOCATE_MS 500 /* Retry delay while the queue is in no database that clients can use. */
 /* Deadlines are on the wall clock, which may jump, so sleeps are limited. */
 #define SLEEP_MAX_MS 10000
@@ -114,6 +116,19 @@ static void sweep(struct exec *x)
     queue_move_dead(x, x->key.name, e.q, ITEMS_PER_STEP);
 }
 
+/* Returns true, and starts the read, if dead letters are due and their stream is on disk. */
+static bool awaits_dead_letters(struct shard *s, const struct queue *q, const struct db_key *key)
+{
+    const struct message *m = queue_first(&q->by_due[MESSAGE_LAST_LEASE]);
+    if (m == NULL || m->head.due_ms > reactor_now_ms(&s->reactor)) return false;
+    struct arena_mark mark = arena_mark(&s->scratch);
+    struct exec x = {.key = *key, .scratch = &s->scratch};
+    struct db_key dead;
+    bool awaits = queue_dead_key(&x, key->name, &dead) && !db_prefetch_value(s->ks, &dead);
+    arena_rewind(&s->scratch, mark);
+    return awaits;
+}
+
 static void handle(struct queue_alarm *a)
 {
     struct shard *s = a->shard;
@@ -125,6 +140,10 @@ static void handle(struct queue_alarm *a)
     }
     /* The next loop iteration serves the blocked consumers. */
     if (s->waiters.count != 0) waiters_ready(&s->waiters, &key);
+    if (awaits_dead_letters(s, a->queue, &key)) {
+        arm(a, now_ms + READ_POLL_MS);
+        return;
+    }
     if (next_deadline(a->queue, now_ms) <= now_ms && !node_loading())
         engine_key_upkeep(s, &key, sweep);
     int64_t at_ms = next_deadline(a->queue, now_ms);

@@ -369,6 +369,10 @@ def test_keys_that_a_value_names_do_not_block_the_shard():
             assert q.ids("POP") == [pushed] and q("NACK", pushed) == 1
             until_cold(c, "{q}::mq:dlq")
             assert q("DLQLEN") == dead
+        until_cold(c, "{q}::mq:dlq")
+        pushed = q("PUSH", "n", 3)
+        assert q.ids("POP", "LEASE", 20) == [pushed]
+        until(lambda: q("LEN") == 0)
         assert count(c, "blocking_loads") == blocking
 
 
