@@ -7,7 +7,7 @@
 #include "shard/db/cold.h"
 
 #define RETRY_MS 50 /* Retry delay while the queue may not be changed, or its trigger still runs. */
-#define READ_POLL_MS 2 /* Retry delay while its dead letters are read from disk. */
+#define READ_POLL_MS 2  /* Retry delay while its dead letters are read from disk. */
 #define RELOCATE_MS 500 /* Retry delay while the queue is in no database that clients can use. */
 /* Deadlines are on the wall clock, which may jump, so sleeps are limited. */
 #define SLEEP_MAX_MS 10000

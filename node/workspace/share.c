@@ -37,7 +37,7 @@
 #define FREE_BURST_NS (2 * MS_NS)
 #define WINDOW_NS (128 * MS_NS)
 /* A connection holds its thread if it moves so many bytes between two requests. */
-#define TRANSFER_BYTES_MIN (128u << 10)
+#define TRANSFER_BYTES_MIN (64u << 10)
 #define TRANSFER_BYTES_PER_NS 2u
 /* A transfer is as many holds as it has parts of this size. */
 #define TRANSFER_PART_BYTES (1u << 20)
