@@ -444,11 +444,16 @@ static uint64_t memory(const struct engine_state *e)
 
 static void info(const struct engine_state *const *shards, uint32_t count, struct info_writer *w)
 {
-    uint64_t docs = 0;
-    for (uint32_t i = 0; i < count; i++)
+    uint64_t docs = 0, bytes = 0;
+    for (uint32_t i = 0; i < count; i++) {
         docs += stat_get(&shards[i]->docs_count);
+        bytes += memory(shards[i]);
+    }
     info_u64(w, "search_number_of_indexes", stat_get(&shards[0]->indexes_count));
     info_u64(w, "search_documents", docs);
+    /* The names that Redis 8 has for these figures. */
+    info_u64(w, "search_total_num_docs_in_indexes", docs);
+    info_u64(w, "search_used_memory_indexes", bytes);
     search_cache_info(w);
 }
 

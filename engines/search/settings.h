@@ -16,7 +16,8 @@ struct search_settings {
     _Atomic int64_t max_search_results, max_aggregate_results; /* -1: no limit */
     _Atomic int64_t min_prefix;
     _Atomic int64_t max_expansions; /* kept for clients that raise it; patterns have no limit */
-    bool flush_drops;               /* fixed at the start, so that all shards decide alike */
+    bool unstable_features; /* Clients set it before they use COLLECT, which always works here. */
+    bool flush_drops;       /* fixed at the start, so that all shards decide alike */
     /* The node sets these. Its primary or its cluster then decides which indexes there are, so a flush drops none. */
     _Atomic bool is_replica, in_cluster;
 };

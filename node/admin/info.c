@@ -2,7 +2,10 @@
  * place, without pausing them, and then calls the functions that write the requested sections. */
 #include "node/admin/info.h"
 
+#include <stdio.h>
+
 #include "node/commands.h"
+#include "shard/resp/fields.h"
 
 /* ---- sums over the shards */
 
@@ -83,6 +86,28 @@ static bool wanted(const struct call *c, const struct part *p)
     return false;
 }
 
+/* The engines' sections are part of Modules, and each can also be asked for by its own name. */
+static void write_named_engines(const struct call *c, struct info_writer *w,
+                                const struct info_sums *t)
+{
+    if (wanted(c, &(struct part){.section = "Modules", .by_default = true})) return;
+    struct buf all = {.tag = MEM_REPLY};
+    engines_info(&(struct info_writer){.out = &all, .first = true}, t);
+    bool is_wanted = false;
+    for (struct bytes rest = buf_bytes(&all); rest.len > 0;) {
+        struct bytes line = fields_cut(&rest, '\n'), name = line;
+        if (fields_skip(&name, "# ")) {
+            char section[64];
+            (void)snprintf(section, sizeof section, "%.*s", (int)name.len, (const char *)name.data);
+            is_wanted = wanted(c, &(struct part){.section = section});
+            if (is_wanted) info_section(w, section);
+        } else if (is_wanted && line.len > 0) {
+            buf_addf(w->out, "%.*s\r\n", (int)line.len, (const char *)line.data);
+        }
+    }
+    buf_free(&all);
+}
+
 static void run_info(struct call *c)
 {
     struct buf text;
@@ -97,6 +122,7 @@ static void run_info(struct call *c)
         section = parts[i].section;
         parts[i].write(&w, &t);
     }
+    if (c->argc > 1) write_named_engines(c, &w, &t);
     reply_verbatim(c->reply, "txt", buf_bytes(&text));
     buf_free(&text);
 }

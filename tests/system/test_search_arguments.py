@@ -269,3 +269,25 @@ def test_an_index_has_up_to_128_text_fields(c):
         c.call("FT.COMPACT", "i")
     c.call("HSET", 1, "t100", "suns")
     assert (found(c, "sun"), found(c, "@t100:suns")) == ([], [1])
+
+
+def test_equal_hits_come_in_the_order_of_their_writing_on_any_shards(c):
+    make(c, "TEXT")
+    keys = [b"%d" % (i * 7 % 30) for i in range(30)]
+    for key in keys:
+        c.call("HSET", key, "f", "moon")
+    for query in ["*", "moon"]:
+        assert [key for at in range(0, 30, 4) for key in c.call("FT.SEARCH", "i", query, "NOCONTENT", "LIMIT", at, 4)[1:]] == keys
+    assert c.call("INFO", "search").startswith(b"# search\r\n") and b"search_documents:30" in c.call("INFO", "SEARCH", "cpu")
+
+
+def test_collect_lists_the_first_rows_of_each_group(c):
+    c.call("FT.CREATE", "i", "SCHEMA", "g", "TAG", "n", "NUMERIC", "odd", "TAG")
+    c.pipeline([("HSET", i, "g", i % 3, "n", i * 37 % 200, *["odd", "yes"] * (i % 2)) for i in range(200)])
+    def collect(how):
+        return column(c, f"GROUPBY 1 @g REDUCE COLLECT {len(how.split())} {how} AS c SORTBY 1 @g", "c")
+    expected = [[[b"n", b"%d" % n, *[b"odd", b"yes"] * (n % 2)] for n in sorted((i * 37 % 200 for i in range(g, 200, 3)), reverse=True)] for g in range(3)]
+    assert collect("FIELDS 2 @n @odd SORTBY 2 @n DESC") == expected
+    assert collect("FIELDS 2 @n @odd SORTBY 2 @n DESC LIMIT 1 3") == [rows[1:4] for rows in expected]
+    assert collect("FIELDS * LIMIT 0 2") == [[[b"g", b"%d" % g]] * 2 for g in range(3)]
+    assert "write FIELDS" in refused(c, "FT.AGGREGATE i * GROUPBY 0 REDUCE COLLECT 3 FIELDS * DISTINCT")

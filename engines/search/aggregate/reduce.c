@@ -302,6 +302,77 @@ static void merge_samples(MERGE)
         r->how->add(a, r, &b->bag.v[i], &b->by, arena);
 }
 
+/* ---- COLLECT. An entry of its bag is a list of the sort keys and then the pairs that are shown. */
+
+static int by_entry(const void *a, const void *b, void *collecting)
+{
+    const struct collecting *c = collecting;
+    const struct value *x = ((const struct value *)a)->items, *y = ((const struct value *)b)->items;
+    int order = 0;
+    pace();
+    for (uint32_t i = 0; i < c->keys_count && order == 0; i++)
+        order = rows_compare(
+            x, y,
+            &(struct step){.keys = &(struct sort_key){i, c->keys[i].descending}, .keys_count = 1});
+    return order;
+}
+
+static void keep_first(struct bag *b, const struct collecting *c)
+{
+    if (c->keys_count > 0 && b->count > 1)
+        qsort_r(b->v, b->count, sizeof *b->v, by_entry, (void *)(uintptr_t)c);
+    if (b->count > c->offset + c->count) b->count = c->offset + c->count;
+}
+
+/* Once `a` has been cut to LIMIT, its `best` is the last entry that stayed. */
+static void add_entry(struct acc *a, const struct collecting *c, const struct value *entry,
+                      struct arena *arena)
+{
+    if (c->count == 0 ||
+        (!value_is_null(&a->best) && by_entry(entry, &a->best, (void *)(uintptr_t)c) >= 0))
+        return;
+    bag_add(&a->bag, entry, false, arena);
+    if (a->bag.count / 2 < c->offset + c->count) return;
+    keep_first(&a->bag, c);
+    a->best = a->bag.v[a->bag.count - 1];
+}
+
+static void add_collected(ADD)
+{
+    const struct collecting *c = r->collecting;
+    UNINITIALIZED struct value items[COLLECTED_MAX + 1], pairs[2 * COLLECTED_MAX];
+    struct value *shown = &items[c->keys_count];
+    (void)by;
+    *shown = (struct value){.kind = VALUE_PAIRS, .items = pairs};
+    for (uint32_t i = 0; i < c->keys_count; i++)
+        items[i] = v[c->keys[i].column];
+    for (uint32_t i = 0; i < c->columns_count; i++) {
+        if (value_is_null(&v[c->columns[i]])) continue;
+        pairs[shown->count++] = value_text(c->names[i]);
+        pairs[shown->count++] = v[c->columns[i]];
+    }
+    add_entry(a, c,
+              &(struct value){.kind = VALUE_ITEMS, .count = c->keys_count + 1, .items = items},
+              arena);
+}
+
+static void merge_collected(MERGE)
+{
+    for (uint32_t i = 0; i < b->bag.count; i++, pace())
+        add_entry(a, r->collecting, &b->bag.v[i], arena);
+}
+
+static struct value finish_collected(FINISH)
+{
+    const struct collecting *c = r->collecting;
+    struct value list = {.kind = VALUE_ITEMS, .items = a->bag.v};
+    (void)arena;
+    keep_first(&a->bag, c);
+    for (uint32_t i = c->offset; i < a->bag.count; i++)
+        list.items[list.count++] = a->bag.v[i].items[c->keys_count];
+    return list;
+}
+
 static const struct reduce reducers[] = {
     {"COUNT", 0, 0, add_row, merge_counts, finish_count},
     {"SUM", 1, 1, add_number, merge_numbers, finish_sum},
@@ -313,6 +384,7 @@ static const struct reduce reducers[] = {
     {"COUNT_DISTINCT", 1, 1, add_distinct, merge_distinct, finish_distinct},
     {"COUNT_DISTINCTISH", 1, 1, add_distinct, merge_distinct, finish_distinct},
     {"TOLIST", 1, 1, add_distinct, merge_distinct, finish_list},
+    {"COLLECT", 2, UINT8_MAX, add_collected, merge_collected, finish_collected},
     {"QUANTILE", 2, 3, add_to_bag, merge_bags, finish_quantile},
     {"RANDOM_SAMPLE", 2, 2, add_sample, merge_samples, finish_list},
 };

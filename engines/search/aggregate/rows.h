@@ -44,7 +44,17 @@ struct reducer {
     const struct reduce *how;
     uint32_t column, by; /* UINT32_MAX: none */
     bool descending;
-    double number; /* QUANTILE, RANDOM_SAMPLE */
+    double number;                       /* QUANTILE, RANDOM_SAMPLE */
+    const struct collecting *collecting; /* COLLECT, which is given whole rows */
+};
+#define COLLECTED_MAX 64u /* fields, and also sort keys */
+struct collecting {
+    uint32_t *columns;
+    struct bytes *names;
+    uint32_t columns_count;
+    struct sort_key *keys;
+    uint32_t keys_count;
+    uint32_t offset, count;
 };
 struct step {
     enum step_kind kind;

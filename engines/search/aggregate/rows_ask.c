@@ -277,7 +277,7 @@ static void write_page(const struct page *p, struct reply *r)
     r->may_refuse = true;
     if (s->a.with_cursor) reply_array(r, 2);
     if (!s->a.with_cursor) profile_begin_reply(&s->profile, r);
-    (s->fused != NULL ? reply_fused : reply_rows)(r, s, p->rows, p->count);
+    (s->fused != NULL && !s->a.with_cursor ? reply_fused : reply_rows)(r, s, p->rows, p->count);
     if (!s->a.with_cursor) profile_end_reply(&s->profile, r);
     r->may_refuse = false;
 }
@@ -550,25 +550,30 @@ static void ask_late(struct call *c, struct result *s, uint32_t keys)
     buf_free(&question);
 }
 
-/* s is taken. */
-static void reply_some(struct call *c, struct result *s, uint32_t count)
+/* Returns false if the result cannot stay as a cursor. The error has then been replied, and `s` freed. */
+static bool may_keep(struct call *c, struct result *s)
 {
-    uint32_t left = s->rows.count - s->at, keys = 0, all;
-    s->page = s->a.with_cursor && count < left ? count : left;
-    s->goes_on = s->a.with_cursor && (s->page < left || (s->page == count && count > 0));
-    if (s->id == 0 && s->goes_on && count_cursors(s->db, s->argv[1], &all) >= CURSORS_MAX) {
+    uint32_t all;
+    if (count_cursors(s->db, s->argv[1], &all) >= CURSORS_MAX)
         reply_errorf(c->reply,
                      "Too many cursors allocated for index: %u are open; read them to their end or "
                      "use FT.CURSOR DEL",
                      CURSORS_MAX);
-        result_free(s);
-        return;
-    }
-    if (s->id == 0 && s->goes_on && !work_memory_keep(&s->guard.memory, s->guard.meter.bytes)) {
+    else if (!work_memory_keep(&s->guard.memory, s->guard.meter.bytes))
         reply_error(c->reply, ERR_BUDGET);
-        result_free(s);
-        return;
-    }
+    else
+        return true;
+    result_free(s);
+    return false;
+}
+
+/* s is taken. */
+static void reply_some(struct call *c, struct result *s, uint32_t count)
+{
+    uint32_t left = s->rows.count - s->at, keys = 0;
+    s->page = s->a.with_cursor && count < left ? count : left;
+    s->goes_on = s->a.with_cursor && (s->page < left || (s->page == count && count > 0));
+    if (s->id == 0 && s->goes_on && !may_keep(c, s)) return;
     for (uint32_t i = 0; s->a.loads_late && i < s->page; i++)
         keys += late_key(s, s->rows.v[s->at + i]).data != NULL;
     if (keys > 0) {
@@ -686,6 +691,14 @@ static void repeat_hybrid(struct call *c, struct result *s)
     hybrid_run_again(c, h);
 }
 
+static void open_leg_cursor(struct call *c, struct result *s)
+{
+    if (!may_keep(c, s)) return;
+    struct hybrid *h = s->fused->hybrid;
+    s->fused->hybrid = NULL;
+    hybrid_cursor_opened(c, h, put_cursor(s));
+}
+
 static void ran(struct call *c, void *result)
 {
     struct result *s = result;
@@ -696,6 +709,8 @@ static void ran(struct call *c, void *result)
         refuse(c, s);
     else if (s->is_outdated && s->fused->hybrid->repeats < HYBRID_REPEATS_MAX)
         repeat_hybrid(c, s);
+    else if (s->fused != NULL && s->a.with_cursor)
+        open_leg_cursor(c, s);
     else
         reply_some(c, s, s->a.cursor_count);
 }

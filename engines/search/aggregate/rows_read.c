@@ -178,6 +178,19 @@ static bool read_filter(struct parser *p, struct args *a)
     return e != NULL;
 }
 
+static bool read_sort_keys(struct parser *p, struct args keys, struct sort_key **out,
+                           uint32_t *count)
+{
+    *out = arena_alloc(p->arena, keys.count * sizeof **out + 1);
+    while (args_left(&keys)) {
+        struct sort_key *k = &(*out)[(*count)++];
+        if (!read_column(p, &keys, "SORTBY", &k->column)) return false;
+        k->descending = args_word(&keys, "DESC");
+        if (!k->descending) (void)args_word(&keys, "ASC");
+    }
+    return true;
+}
+
 /* A LIMIT before SORTBY cuts the sorted rows, as in RediSearch, whose clients write the two in any order. */
 static void move_limit_behind(struct parser *p, struct step *sort)
 {
@@ -201,13 +214,7 @@ static bool read_sort(struct parser *p, struct args *a)
     if (!args_list(a, &keys) || keys.count == 0)
         return refuse(p, "Bad arguments for SORTBY: Expected an argument");
     struct step *s = add_step(p, STEP_SORT);
-    s->keys = arena_alloc(p->arena, keys.count * sizeof *s->keys);
-    while (args_left(&keys)) {
-        struct sort_key *k = &s->keys[s->keys_count++];
-        if (!read_column(p, &keys, "SORTBY", &k->column)) return false;
-        k->descending = args_word(&keys, "DESC");
-        if (!k->descending) (void)args_word(&keys, "ASC");
-    }
+    if (!read_sort_keys(p, keys, &s->keys, &s->keys_count)) return false;
     s->count = 10;
     s->has_max = args_word(a, "MAX");
     p->a->sorted = p->sort = s;
@@ -260,6 +267,45 @@ static struct bytes name_reducer(struct parser *p, const struct reduce *how, con
     return copy;
 }
 
+#define ERR_COLLECT                                                                                \
+    "Bad arguments for COLLECT: write FIELDS <* | count @field ...> [SORTBY count @field [ASC | "  \
+    "DESC] ...] [LIMIT offset count], with up to 64 fields"
+
+/* `*` stands for the columns that the steps so far have named. */
+static bool read_collected(struct parser *p, struct args *v, struct collecting *c)
+{
+    struct args names = {0};
+    if (!args_word(v, "FIELDS")) return refuse(p, ERR_COLLECT);
+    bool takes_all = args_word(v, "*");
+    if (!takes_all && !args_list(v, &names)) return refuse(p, ERR_COLLECT);
+    uint32_t first = p->columns->first, count = takes_all ? p->columns->count - first : names.count;
+    if (count > COLLECTED_MAX) return refuse(p, ERR_COLLECT);
+    c->columns = arena_alloc(p->arena, count * sizeof *c->columns + 1);
+    c->names = arena_alloc(p->arena, count * sizeof *c->names + 1);
+    for (uint32_t i = 0, at = first; i < count; i++, at++) {
+        if (!takes_all && !read_column(p, &names, "COLLECT", &at)) return false;
+        if (p->columns->v[at].is_terms) continue;
+        c->names[c->columns_count] = p->columns->v[at].name;
+        c->columns[c->columns_count++] = at;
+    }
+    return true;
+}
+
+static bool read_collect(struct parser *p, struct args *v, struct reducer *r)
+{
+    struct collecting *c = arena_alloc(p->arena, sizeof *c);
+    struct args keys;
+    *c = (struct collecting){.count = LIMIT_MAX};
+    r->collecting = c;
+    r->column = 0;
+    if (!read_collected(p, v, c)) return false;
+    if (args_word(v, "SORTBY") &&
+        !(args_list(v, &keys) && read_sort_keys(p, keys, &c->keys, &c->keys_count)))
+        return refuse(p, ERR_COLLECT);
+    if (args_word(v, "LIMIT") && !find_read_limit(v, &c->offset, &c->count, p->why)) return false;
+    return (!args_left(v) && c->keys_count <= COLLECTED_MAX) || refuse(p, ERR_COLLECT);
+}
+
 static bool read_reducer(struct parser *p, struct args *a, struct reducer *r, struct bytes *name)
 {
     struct bytes function;
@@ -283,6 +329,7 @@ static bool read_reducer(struct parser *p, struct args *a, struct reducer *r, st
         return false;
     }
     *name = name_reducer(p, r->how, &v);
+    if (bytes_is(function, "COLLECT") && !read_collect(p, &v, r)) return false;
     if (args_left(&v) && !read_argument(p, &v, &r->column)) return false;
     if (args_word(&v, "BY")) {
         if (!read_argument(p, &v, &r->by)) return false;

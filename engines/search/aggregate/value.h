@@ -5,7 +5,8 @@
 #include "engines/search/query/hits.h"
 #include "shard/resp/reply.h"
 
-enum value_kind { VALUE_NULL, VALUE_NUMBER, VALUE_TEXT, VALUE_ITEMS };
+/* The items of PAIRS are names and values in turn. Only the lists of COLLECT have such. */
+enum value_kind { VALUE_NULL, VALUE_NUMBER, VALUE_TEXT, VALUE_ITEMS, VALUE_PAIRS };
 struct value {
     enum value_kind kind;
     uint32_t count; /* of items */

@@ -409,8 +409,7 @@ static bool read_punctuation(struct args *a, struct buf *why)
 static bool read_foreign(struct definition *d, struct args *a, struct buf *why, bool *took)
 {
     *took = true;
-    if (args_word(a, "MAXTEXTFIELDS") || args_word(a, "NOSCOREIDX") || args_word(a, "WITHOFFSETS"))
-        return true;
+    if (args_word(a, "NOSCOREIDX") || args_word(a, "WITHOFFSETS")) return true;
     if (args_word(a, "NOSTOPWORDS")) return d->has_stop_words = true;
     if (args_word(a, "PUNCTUATION")) return read_punctuation(a, why);
     if (args_word(a, "MINSTEMSIZE"))
@@ -450,6 +449,7 @@ static bool read_option(struct definition *d, struct args *a, struct buf *why)
         {"NOOFFSETS", offsetof(struct definition, no_offsets)},
         {"NOFREQS", offsetof(struct definition, no_frequencies)},
         {"NOFIELDS", offsetof(struct definition, no_field_bits)},
+        {"MAXTEXTFIELDS", offsetof(struct definition, has_many_texts)},
         {"NOSTEM", offsetof(struct definition, no_stem)},
         {"NOHL", offsetof(struct definition, no_highlight)},
     };

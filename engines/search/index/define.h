@@ -48,7 +48,7 @@ struct definition {
     struct args options; /* as given, from behind the name on */
     struct args prefixes, stop_words;
     bool has_stop_words, skips_scan, no_offsets, no_frequencies, no_field_bits, no_highlight;
-    bool no_stem, on_json;
+    bool no_stem, on_json, has_many_texts;
     uint32_t stemmed_bytes_min;
     struct bytes language, language_field, score_text, score_field, payload_field;
     double score, k1, b;

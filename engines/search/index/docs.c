@@ -1,5 +1,6 @@
 #include "engines/search/index/docs.h"
 
+#include "shard/base/clock.h"
 static struct bytes key_of(const void *item)
 {
     return doc_key(item);
@@ -86,10 +87,18 @@ struct doc *docs_find(const struct docs *d, const struct db_key *key)
     return table_find(&d->by_key, key->hash, key->name, key_of, NULL);
 }
 
+static void give_number(struct docs *d, struct doc *doc)
+{
+    int64_t now_us = clock_wall_us(&clock_real);
+    doc->number = d->end++;
+    doc->written_us = d->written_us = now_us > d->written_us ? now_us : d->written_us;
+}
+
 struct doc *docs_add(struct docs *d, const struct db_key *key)
 {
     struct doc *doc = mem_zalloc(MEM_ENGINE, bytes_for(key->name.len));
-    doc->number = doc->first = d->end++;
+    give_number(d, doc);
+    doc->first = doc->number;
     doc->slot = key->slot;
     doc->expire_ms = -1;
     doc->len = (uint32_t)key->name.len;
@@ -139,7 +148,7 @@ void docs_renumber(struct docs *d, struct doc *doc)
 {
     set_live(d, doc->number, false);
     if (doc->number != doc->first || !d->keeps_first) leave(d, doc->number);
-    doc->number = d->end++;
+    give_number(d, doc);
     if (!d->keeps_first) doc->first = doc->number;
     enter(d, doc, doc->number);
     set_live(d, doc->number, true);

@@ -11,6 +11,8 @@ struct doc {
     uint32_t number, first;
     uint64_t has;      /* bits of the first 64 fields: it has them */
     int64_t expire_ms; /* -1: never */
+    int64_t
+        written_us; /* When it got its number. Across shards, this orders hits that are equal otherwise. */
     uint16_t slot;
     uint32_t len;
     uint32_t stamp; /* Its version: the index's stamp at its last change. It is never 0. */
@@ -33,6 +35,8 @@ struct docs {
     struct docs_page **pages; /* by window; NULL: all of it is gone */
     uint32_t pages_cap;
     uint32_t end; /* the next number */
+    int64_t
+        written_us; /* of the latest, so that it rises with the numbers whatever the clock does */
     bool keeps_first;
     uint32_t count, timed; /* timed: have an expiry */
     uint64_t bytes;

@@ -361,13 +361,16 @@ static void say_rule(struct reply *r, const struct definition *d)
 static void say_definition(struct reply *r, const struct definition *d)
 {
     bool no_highlight = d->no_highlight || d->no_offsets;
+    bool is_wide =
+        d->has_many_texts || d->texts_count > 32; /* RediSearch sets it by itself then. */
     say_bytes(r, "index_name", scope_strip(d->name));
     reply_status(r, "index_options");
-    reply_array(r, d->no_offsets + d->no_frequencies + d->no_field_bits + no_highlight);
+    reply_array(r, d->no_offsets + d->no_frequencies + d->no_field_bits + no_highlight + is_wide);
     if (d->no_frequencies) reply_status(r, "NOFREQS");
     if (d->no_field_bits) reply_status(r, "NOFIELDS");
     if (d->no_offsets) reply_status(r, "NOOFFSETS");
     if (no_highlight) reply_status(r, "NOHL");
+    if (is_wide) reply_status(r, "MAXTEXTFIELDS");
     say_rule(r, d);
     reply_status(r, "attributes");
     reply_array(r, d->named_count);

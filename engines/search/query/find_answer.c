@@ -305,7 +305,8 @@ static void raise_bar(struct finding *f)
 HOT_INLINE struct hit hit_of(struct finding *f, const struct doc *doc, double score,
                              double distance)
 {
-    struct hit one = {.place = doc->number,
+    struct hit one = {.written_us = doc->written_us,
+                      .place = doc->number,
                       .key = scope_remove(f->ix->def->scope, doc_key(doc)),
                       .score = score,
                       .distance = distance,

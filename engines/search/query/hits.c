@@ -46,8 +46,10 @@ static int by_value(const struct hit *a, const struct hit *b, const struct order
 int hit_compare(const struct hit *a, const struct hit *b, const struct order *o)
 {
     int order = by_value(a, b, o);
-    int tie = (a->place > b->place) - (a->place < b->place);
-    return order != 0 ? order : o->descending ? -tie : tie;
+    if (order != 0) return order;
+    int tie = a->written_us != b->written_us ? (a->written_us > b->written_us ? 1 : -1)
+                                             : (a->place > b->place) - (a->place < b->place);
+    return o->descending ? -tie : tie;
 }
 
 static int compare(const void *a, const void *b, void *order)
@@ -243,6 +245,7 @@ void hits_write(const struct hits *h, bool with_stamps, struct buf *out)
         write_double(out, one->number);
         buf_add(out, one->yields, sizeof one->yields);
         if (!with_stamps) continue;
+        write_u64(out, (uint64_t)one->written_us);
         write_u32(out, one->stamp);
         write_bytes(out, one->fields);
     }
@@ -260,6 +263,7 @@ void hits_read(struct hits *h, struct reader *r, uint32_t shard)
         one.distance = read_double(r);
         one.number = read_double(r);
         take(r, one.yields, sizeof one.yields);
+        one.written_us = count & HAS_STAMPS ? (int64_t)read_u64(r) : 0;
         one.stamp = count & HAS_STAMPS ? read_u32(r) : 0;
         one.fields = count & HAS_STAMPS ? read_bytes(r) : bytes_view(NULL, 0);
         hits_add(h, &one);

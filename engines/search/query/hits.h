@@ -15,8 +15,9 @@ struct order {
 };
 
 struct hit {
-    uint64_t
-        place; /* shard, then the number of the document: decides between equal ones, so that pages neither repeat nor lose any */
+    /* These two decide between equal hits, so that pages neither repeat nor lose any. */
+    int64_t written_us; /* 0 if it is not known */
+    uint64_t place;     /* shard, then the number of the document */
     struct bytes key;
     double score, distance;
     double number;     /* BY_NUMBER; NaN: it has none, and comes last either way */

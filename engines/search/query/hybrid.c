@@ -210,13 +210,27 @@ static void add_loads(struct command *to, const struct hybrid *h, const struct f
     add_all(to, h->loads, h->loads_count);
 }
 
+/* Gives the hits of one leg the form of fused ones, with the leg's own score. */
+static void take_leg(const struct hybrid *h, uint32_t leg, struct hits *out)
+{
+    const struct hits *own = &h->legs[leg].hits;
+    hits_init(out, (struct order){.by = BY_SCORE}, own->count);
+    for (uint32_t i = 0; i < own->count; i++) {
+        struct hit one = own->v[i];
+        for (uint32_t n = 0; n < FUSED_SCORES; n++)
+            one.yields[n] = n == 0 || n == 1 + leg ? one.number : (double)NAN;
+        hits_add(out, &one);
+    }
+}
+
+/* With WITHCURSOR the steps run on the leg h->at alone. */
 static void run_steps(struct call *c, struct hybrid *h)
 {
     static_assert(FUSED_SCORES == 1 + LEGS, "as fuse() fills the yields");
     struct fused f = {.names = {h->score_as}, .hybrid = h};
     for (uint32_t leg = 0; leg < LEGS; leg++)
         f.names[1 + leg] = h->legs[leg].score_as;
-    fuse(h, &f.hits);
+    h->has_cursor ? take_leg(h, h->at, &f.hits) : fuse(h, &f.hits);
     hits_sort(&f.hits);
     size_t most = 32 + (size_t)h->loads_count + h->steps_count + f.hits.count;
     struct command to = {.argv = arena_alloc(&h->arena, most * sizeof *to.argv),
@@ -234,6 +248,26 @@ static void run_steps(struct call *c, struct hybrid *h)
     add_number(&to, h->offset);
     add_number(&to, h->has_cursor && !h->has_limit ? FIND_RESULTS_MAX : h->count);
     search__aggregate_fused(c, to.argv, to.argc, &f);
+}
+
+/* As in Redis, the reply has a cursor for each leg, and nothing is fused. */
+void hybrid_cursor_opened(struct call *c, struct hybrid *h, uint64_t id)
+{
+    static const char *const names[] = {[WORDS] = "SEARCH", [DENSE] = "VSIM", [SPARSE] = "SPARSE"};
+    uint32_t legs = h->legs[SPARSE].field.len > 0 ? LEGS : SPARSE;
+    h->legs[h->at++].cursor = id;
+    if (h->at < legs) {
+        run_steps(c, h);
+        return;
+    }
+    reply_map(c->reply, legs + 1);
+    for (uint32_t leg = 0; leg < legs; leg++) {
+        reply_status(c->reply, names[leg]);
+        reply_i64(c->reply, (int64_t)h->legs[leg].cursor);
+    }
+    reply_status(c->reply, "warnings");
+    reply_array(c->reply, 0);
+    hybrid_free(h);
 }
 
 /* ---- the legs */
@@ -340,6 +374,7 @@ void hybrid_finish(struct call *c, struct hybrid *h)
 {
     for (struct leg *leg = h->legs; leg < h->legs + LEGS; leg++)
         if (leg->hits.count > leg->wanted) leg->hits.count = leg->wanted;
+    if (h->has_cursor) h->at = WORDS;
     h->steps_count > 0 ? run_steps(c, h) : show(c, h);
 }
 

@@ -16,6 +16,7 @@ struct leg {
     struct hits hits;           /* the best first; the higher a score, the better */
     struct bytes question;      /* What the shards were asked. data NULL: it has not run. */
     enum vector_metric metric;
+    uint64_t cursor;        /* WITHCURSOR: over its hits, once it is open */
     uint32_t wanted, asked; /* A repeated query asks for more hits than it wants. */
 };
 
@@ -49,6 +50,8 @@ void hybrid_free(struct hybrid *h);
 void hybrid_run(struct call *c, struct hybrid *h);
 void hybrid_run_again(struct call *c, struct hybrid *h); /* The same, from the first leg. */
 void hybrid_finish(struct call *c, struct hybrid *h);    /* Fuses the legs' hits, and replies. */
+/* WITHCURSOR: takes it back after the cursor of the leg h->at was opened, and goes on. */
+void hybrid_cursor_opened(struct call *c, struct hybrid *h, uint64_t id);
 /* Returns a hit of a leg's search with the scores that the leg keeps. */
 struct hit hybrid_leg_hit(const struct hybrid *h, uint32_t leg, struct hit found);
 /* Takes it after the last leg, and makes all legs agree on each document's version (hybrid_judge.c). */
