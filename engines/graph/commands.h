@@ -8,11 +8,15 @@
 
 #define ERR_NO_GRAPH "ERR Invalid graph operation on empty key: graph not found"
 
+#define ERR_COPY_EXISTS "ERR destination key already exists"
+
 struct graph_value {
     struct engine_value value; /* first */
     struct graph *graph;
-    struct graph_txn *frozen; /* what a checkpoint or dump is saving */
-    struct gslowlog *slowlog; /* NULL: empty */
+    struct graph_txn *frozen;    /* what a checkpoint or dump is saving */
+    struct gslowlog *slowlog;    /* NULL: empty */
+    const struct gsaving *saved; /* While a copy is logged: its content, saved already. */
+    bool is_large;               /* It counts in exec_job_large_values. */
 };
 /* Returns the graph of the command's first key, or NULL after replying an error. */
 struct graph_value *graph__require(struct exec *x);
@@ -28,6 +32,16 @@ cmd_run graph__run_create, graph__run_delete, graph__run_copy, graph__run_info, 
 cmd_run_conn graph__run_list, graph__run_config;
 bool graph__answer_linked(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 bool graph__answer_list(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
+
+/* transfer.c. The first two are hooks of the key type. */
+bool gtransfer_begin_dump(struct exec *x, const struct record *source);
+bool gtransfer_begin_copy(struct exec *x, const struct record *source, bool replaces);
+/* These work on the first of the shard's `savings`. */
+void gtransfer_save_some(struct engine_state *e, uint32_t budget_us);
+void gtransfer_end_saving(struct engine_state *e);
+/* The cursor begins at 0, and is 0 again after the last piece. */
+struct bytes gtransfer_piece(const struct gsaving *s, uint64_t *cursor);
+size_t gtransfer_bytes(const struct gsaving *s);
 
 void gslowlog_note(struct graph_value *v, const struct exec *x, uint64_t took_ns);
 void gslowlog_reset(struct graph_value *v);

@@ -414,13 +414,14 @@ bool gjob_work(struct engine_state *e, uint32_t budget_us)
 {
     wake_queued(e);
     if (e->chores != NULL) work_on_chore(e, budget_us);
+    if (e->savings != NULL) gtransfer_save_some(e, budget_us);
     if (e->running.next != &e->running) {
         struct gjob *j = job_at(e->running.next);
         j->state = gquery_step(j->query, budget_us);
         move_to(j, j->state == GQUERY_SUSPENDED ? &e->running : NULL);
         if (j->state != GQUERY_SUSPENDED) exec_job_wake(&j->deferred);
     }
-    return e->chores != NULL || e->running.next != &e->running;
+    return e->chores != NULL || e->savings != NULL || e->running.next != &e->running;
 }
 
 struct engine_state *gjob_open(struct engine_host *host)
@@ -435,6 +436,8 @@ struct engine_state *gjob_open(struct engine_host *host)
 
 void gjob_close(struct engine_state *e)
 {
+    while (e->savings != NULL)
+        gtransfer_end_saving(e);
     while (e->chores != NULL)
         if (graph_release(e->chores->graph, UINT32_MAX)) end_chore(e);
     gquery_cache_free(e->cache);

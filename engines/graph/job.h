@@ -16,7 +16,8 @@ struct engine_state {
     struct engine_link running,
         queued; /* rings of jobs: those that want slices; writers behind another */
     struct gchore *chores;
-    bool writer_ended; /* the queued ones are yet to hear of it */
+    struct gsaving *savings; /* transfer.c */
+    bool writer_ended;       /* the queued ones are yet to hear of it */
 };
 struct engine_state *gjob_open(struct engine_host *host);
 void gjob_close(struct engine_state *e);

@@ -35,13 +35,15 @@ void graph__run_delete(struct exec *x)
 void graph__run_copy(struct exec *x)
 {
     struct db_key from = exec_key(x, x->argv[1]), to = exec_key(x, x->argv[2]);
-    if (graph__require(x) == NULL) return;
+    if (exec_job_resumes(x) || graph__require(x) == NULL) return;
     if (exec_peek(x, &to) != NULL) {
-        reply_error(x->reply, "ERR destination key already exists");
+        reply_error(x->reply, ERR_COPY_EXISTS);
         return;
     }
     const struct record *source = exec_peek(x, &from);
-    if (!exec_reserve(x, exec_value_log_bytes_as(source, to.name) + 2 * to.name.len)) return;
+    if (gtransfer_begin_copy(x, source, false) ||
+        !exec_reserve(x, exec_value_log_bytes_as(source, to.name) + 2 * to.name.len))
+        return;
     exec_build_for(x, to.name);
     struct record *copy = value_try_copy(source, to.name);
     if (copy == NULL)

@@ -1,6 +1,9 @@
 /* Graphs as a key type (shard/types/engine_value.h). */
 #include "engines/graph/commands.h"
 #include "shard/base/xxh3.h"
+#include "shard/exec/job.h"
+
+#define LARGE_BYTES (512u << 10) /* Copying so much takes a few milliseconds. */
 
 struct graph *graph_of(const struct engine_value *v)
 {
@@ -19,10 +22,25 @@ static struct engine_value *create(void)
     return &v->value;
 }
 
+static void count_as_large(struct graph_value *v, bool is_large)
+{
+    if (is_large && !v->is_large) exec_job_large_values++;
+    if (!is_large && v->is_large) exec_job_large_values--;
+    v->is_large = is_large;
+}
+
+static void committed(struct engine_value *v, const struct exec *x, const struct db_key *key)
+{
+    (void)x;
+    (void)key;
+    count_as_large((struct graph_value *)v, graph_own_bytes(graph_of(v)) >= LARGE_BYTES);
+}
+
 /* Queries that still read the graph hold references of their own. */
 static bool free_slice(struct engine_value *value, uint32_t max)
 {
     struct graph_value *v = (struct graph_value *)value;
+    count_as_large(v, false);
     if (!graph_release(v->graph, max)) return false;
     gslowlog_reset(v);
     mem_free(MEM_ENGINE, v, sizeof *v);
@@ -38,6 +56,10 @@ static bool save(struct engine_value *value, struct engine_cursor *cursor, struc
 {
     struct graph_value *v = (struct graph_value *)value;
     if (cursor->frozen) return graph_save_with_links(v->frozen, cursor->at, out);
+    if (v->saved != NULL) {
+        buf_add_bytes(out, gtransfer_piece(v->saved, &cursor->at[0]));
+        return cursor->at[0] != 0;
+    }
     struct graph_txn *t = graph_begin(v->graph, false);
     bool more = true;
     for (size_t end = out->len + ENGINE_PIECE_BYTES; more && out->len < end;)
@@ -64,10 +86,16 @@ static uint64_t len(const struct engine_value *v)
     return s.nodes + s.edges;
 }
 
-/* It bounds the saved form too: every element is larger in memory. */
 static size_t bytes(const struct engine_value *v)
 {
     return sizeof(struct graph_value) + graph_own_bytes(graph_of(v));
+}
+
+/* Every element is larger in memory. */
+static size_t saved_bytes(const struct engine_value *v)
+{
+    const struct gsaving *saved = ((const struct graph_value *)v)->saved;
+    return saved != NULL ? gtransfer_bytes(saved) : bytes(v);
 }
 
 static uint64_t digest(const struct engine_value *v)
@@ -100,9 +128,12 @@ const struct engine_type graph_type = {
     .save = save,
     .freeze = freeze,
     .work = work,
+    .committed = committed,
+    .begin_dump = gtransfer_begin_dump,
+    .begin_copy = gtransfer_begin_copy,
     .len = len,
     .bytes = bytes,
-    .saved_bytes = bytes,
+    .saved_bytes = saved_bytes,
     .digest = digest,
     .check = check,
 };

@@ -805,7 +805,7 @@ out:
     return NULL;
 }
 
-/* Runs a blocking move (such as BLMOVE) or stream read whose keys are on several shards, while
+/* Runs a blocking move (such as BLMOVE), stream read or job whose keys are on several shards, while
  * holding those shards. Blocks c if there is no data yet. */
 static void run_held(struct worker *w, struct conn *c, struct request *rq, bool moves)
 {
@@ -838,6 +838,12 @@ static void run_held(struct worker *w, struct conn *c, struct request *rq, bool 
     cross__reply(w, c, &reply, begin);
 }
 
+bool block_may_wait(const struct request *rq)
+{
+    if (rq->spec->spread == SPREAD_WAIT_READ) return block_read_place(rq) != 0;
+    return !(rq->spec->flags & CMD_SELDOM_JOB) || exec_job_large_values > 0;
+}
+
 void block__place(struct worker *w, struct conn *c, struct request *rq)
 {
     assert(worker_is_self(w) && blocked_of(c) == NULL);
@@ -853,12 +859,14 @@ void block__place(struct worker *w, struct conn *c, struct request *rq)
         here += shard_of_arg(rq, at[i]) == w->index;
     if (n > 0) assert(at[n - 1] - at[0] == n - 1);
     bool moves = rq->spec->spread == SPREAD_WAIT_MOVE;
-    uint64_t shards = rq->spec->spread == SPREAD_WAIT_READ ? dispatch__shards_of(w, rq) : 0;
+    bool copies = rq->spec->spread == SPREAD_JOB && n > 1;
+    uint64_t shards =
+        rq->spec->spread == SPREAD_WAIT_READ || copies ? dispatch__shards_of(w, rq) : 0;
     if (n == 0) /* No keys were found, so the command replies its own error. */
         run_or_wait(w, c, rq, 0, 0);
-    else if (here == n && sched_is_empty(&w->shard.sched))
+    else if (here == n && (shards & (shards - 1)) == 0 && sched_is_empty(&w->shard.sched))
         run_or_wait(w, c, rq, at[0], at[0] + (moves ? 1 : n));
-    else if ((moves && shard_of_arg(rq, at[0]) != shard_of_arg(rq, at[1])) ||
+    else if (copies || (moves && shard_of_arg(rq, at[0]) != shard_of_arg(rq, at[1])) ||
              (shards & (shards - 1)) != 0)
         run_held(w, c, rq, moves);
     else if (rq->spec->spread != SPREAD_JOB || !ran_borrowed(w, c, rq))

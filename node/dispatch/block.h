@@ -21,6 +21,8 @@ static inline struct block_work *block_work(const struct worker *w)
     return part_state(w, block);
 }
 
+/* False if this SPREAD_WAIT_READ or SPREAD_JOB can run like SPREAD_KEY. */
+bool block_may_wait(const struct request *rq);
 /* Runs a command that may block, or blocks c. Its spread is SPREAD_WAIT, SPREAD_WAIT_MOVE,
  * SPREAD_JOB, or SPREAD_WAIT_READ with BLOCK. */
 void block__place(struct worker *w, struct conn *c, struct request *rq);

@@ -283,7 +283,8 @@ static uint8_t kind_of(struct worker *w, struct request *rq)
     case SPREAD_CONN:
         return (uint8_t)w->index;
     case SPREAD_WAIT_READ:
-        if (block_read_place(rq) != 0) break;
+    case SPREAD_JOB:
+        if (block_may_wait(rq)) break;
         __attribute__((fallthrough));
     case SPREAD_KEY:
     case SPREAD_SUM:
@@ -293,7 +294,6 @@ static uint8_t kind_of(struct worker *w, struct request *rq)
         return one_shard(w, rq, &shard) ? (uint8_t)shard : PENDS_MIXED;
     case SPREAD_WAIT:
     case SPREAD_WAIT_MOVE:
-    case SPREAD_JOB:
     case SPREAD_SCRIPT:
     case SPREAD_EVERY_SUM:
     case SPREAD_EVERY_CONCAT:
@@ -391,7 +391,8 @@ static void place(struct worker *w, struct conn *c, struct request *rq)
         run_conn(w, c, rq);
         return;
     case SPREAD_WAIT_READ:
-        if (block_read_place(rq) != 0) {
+    case SPREAD_JOB:
+        if (block_may_wait(rq) && !((rq->spec->flags & CMD_SELDOM_JOB) && (c->flags & CONN_TXN))) {
             block__place(w, c, rq);
             return;
         }
@@ -404,7 +405,6 @@ static void place(struct worker *w, struct conn *c, struct request *rq)
         return;
     case SPREAD_WAIT:
     case SPREAD_WAIT_MOVE:
-    case SPREAD_JOB:
         block__place(w, c, rq);
         return;
     case SPREAD_SUM:

@@ -133,7 +133,8 @@ static bool may_pay_later(const struct exec *x, const struct workspace *ws,
                           struct workspace_usage growth)
 {
     int64_t bytes = ws->def.quota[QUOTA_BYTES], keys = ws->def.quota[QUOTA_KEYS];
-    return x->spec->spread != SPREAD_JOB && (bytes == 0 || growth.bytes <= bytes / 32) &&
+    return (x->spec->spread != SPREAD_JOB || (x->spec->flags & CMD_SELDOM_JOB)) &&
+           (bytes == 0 || growth.bytes <= bytes / 32) &&
            (keys == 0 || growth.keys <= 1 + keys / 32) && may_evict(x, ws, growth) &&
            shard_can_evict_from(x->shard, scope_bytes(&ws->def.scope), x->argv, x->argc);
 }

@@ -3,7 +3,7 @@
 #include "shard/base/budget.h"
 #include "shard/cmd/cmd.h"
 #include "shard/exec/engine_key.h"
-#include "shard/exec/exec.h"
+#include "shard/exec/job.h"
 #include "shard/rdb/rdb.h"
 #include "shard/rdb/types.h"
 #include "shard/types/engine_value.h"
@@ -15,12 +15,15 @@
 
 static void run_dump(struct exec *x)
 {
+    if (exec_job_resumes(x)) return;
     const struct record *r = exec_read(x, x->argv[1]);
     struct buf payload;
     if (r == NULL) {
         reply_null(x->reply);
         return;
     }
+    const struct engine_type *type = record_is_engine(r) ? engine_value_of(r)->type : NULL;
+    if (type != NULL && type->begin_dump != NULL && type->begin_dump(x, r)) return;
     buf_init(&payload, MEM_EXEC);
     if (rdb_try_dump(&payload, r))
         reply_bulk(x->reply, buf_bytes(&payload));
@@ -264,7 +267,7 @@ static void run_load(struct exec *x)
 
 // clang-format off
 static const struct cmd_spec rows[] = {
-    {.name = "DUMP", .run = run_dump, .arity = 2, .flags = CMD_READONLY, .acl = ACL_KEYSPACE, ONE_KEY, .preset = PRESET_DATA,
+    {.name = "DUMP", .run = run_dump, .arity = 2, .flags = CMD_READONLY | CMD_SELDOM_JOB, .acl = ACL_KEYSPACE, .keys = {1, 1, 1}, .spread = SPREAD_JOB, .preset = PRESET_DATA,
      .key_flags = KEY_RO | KEY_ACCESS, .group = "generic", .since = "2.6.0", .complexity = "O(N), N the bytes of the value",
      .tips = "nondeterministic_output", .summary = "Returns the value of a key as bytes for RESTORE.", .syntax = "key"},
     {.name = "RESTORE", RESTORE_ROW, .group = "generic", .flags = CMD_WRITE | CMD_DENYOOM, .since = "2.6.0", .preset = PRESET_DATA, .traits = TRAIT_RESTORES | TRAIT_FROM_NOW | TRAIT_TTL_OPTIONS,

@@ -3,6 +3,7 @@
 
 #include "shard/cmd/cmd.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/job.h"
 #include "shard/exec/rename.h"
 #include "shard/exec/shard.h"
 #include "shard/types/engine_value.h"
@@ -442,11 +443,18 @@ static void copy_to(struct exec *x, const struct record *source, struct db_key k
     reply_i64(x->reply, 1);
 }
 
+static bool copies_in_slices(struct exec *x, const struct record *source, bool replace)
+{
+    const struct engine_type *type =
+        record_is_engine(source) ? engine_value_of(source)->type : NULL;
+    return type != NULL && type->begin_copy != NULL && type->begin_copy(x, source, replace);
+}
+
 static void run_copy(struct exec *x)
 {
     uint8_t db;
     bool replace;
-    if (!copy_options(x, &db, &replace)) return;
+    if (exec_job_resumes(x) || !copy_options(x, &db, &replace)) return;
     if (db == x->key.db && bytes_equal(x->argv[1], x->argv[2])) {
         reply_error(x->reply, "ERR source and destination objects are the same");
         return;
@@ -455,7 +463,7 @@ static void run_copy(struct exec *x)
     const struct record *source = exec_read(x, x->argv[1]);
     if (source == NULL || (exec_peek(x, &to) != NULL && !replace))
         reply_i64(x->reply, 0);
-    else
+    else if (db != x->key.db || !copies_in_slices(x, source, replace))
         copy_to(x, source, to);
 }
 
@@ -622,7 +630,8 @@ static const struct cmd_spec object_rows[] = {
 };
 
 static const struct cmd_spec rows[] = {
-    {.name = "COPY", .run = run_copy, .arity = -3, .flags = CMD_WRITE | CMD_LINKED | CMD_DENYOOM, .acl = ACL_KEYSPACE, TWO_KEYS, .key_specs = copy_keys,
+    {.name = "COPY", .run = run_copy, .arity = -3, .flags = CMD_WRITE | CMD_LINKED | CMD_DENYOOM | CMD_SELDOM_JOB, .acl = ACL_KEYSPACE, .keys = {1, 2, 1}, .spread = SPREAD_JOB,
+     .key_specs = copy_keys, .key_specs_count = 2,
      .group = "generic", .since = "6.2.0", .complexity = "O(N), N the number of elements of the value; O(1) for strings", .preset = PRESET_DATA, .traits = TRAIT_DB_OPTION,
      .summary = "Copies the value of a key to another key.", .syntax = "source destination [DB destination-db] [REPLACE]"},
     {.name = "DEL", .run = run_del, .arity = -2, .flags = CMD_NO_VALUE | CMD_WRITE | CMD_SHRINKS, .acl = ACL_KEYSPACE, ALL_KEYS, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED, .copy = COPIES_NOTHING,

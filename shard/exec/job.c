@@ -4,14 +4,28 @@
 
 #include "shard/exec/block.h"
 
+_Atomic uint64_t exec_job_large_values;
+
 struct exec_job *exec_deferred(const struct exec *x)
 {
     return x->wait != NULL && x->wait->waiter != NULL ? x->wait->waiter->job : NULL;
 }
 
+bool exec_job_resumes(struct exec *x)
+{
+    struct exec_job *job = exec_deferred(x);
+    if (job != NULL) job->resume(x);
+    return job != NULL;
+}
+
 void exec_defer(struct exec *x, struct exec_job *job)
 {
-    bool waits = exec_wait_any(x, VALUE_NONE, (uint32_t)x->spec->keys.first, 1);
+    exec_defer_on(x, job, (uint32_t)x->spec->keys.first);
+}
+
+void exec_defer_on(struct exec *x, struct exec_job *job, uint32_t place)
+{
+    bool waits = exec_wait_any(x, VALUE_NONE, place, 1);
     assert(waits);
     if (exec_deferred(x) != NULL) return;
     x->wait->job = job;

@@ -11,6 +11,8 @@
 struct exec_job {
     /* Called for a deferred job when its wait ends, with or without a reply. */
     void (*release)(struct exec_job *job);
+    /* For a command with CMD_SELDOM_JOB: does the command's later runs. */
+    cmd_run *resume;
     struct shard *shard;
     struct db_key key;
     /* shard_keeps_keys() was true in the command's first run, as on a writable replica. */
@@ -24,8 +26,15 @@ static inline bool exec_may_defer(const struct exec *x)
 }
 /* Makes the client wait for `job`. Call it instead of replying. */
 void exec_defer(struct exec *x, struct exec_job *job);
+/* The same for a command with several keys. Its later runs have only the shard of the key at argv[place], which must be the key
+ * that it has used last. */
+void exec_defer_on(struct exec *x, struct exec_job *job, uint32_t place);
 /* Returns the command's job, or NULL in its first run. */
 struct exec_job *exec_deferred(const struct exec *x);
+/* A command with CMD_SELDOM_JOB begins with this. True: it has a job, and that has done this run. */
+bool exec_job_resumes(struct exec *x);
+/* Counts the node's values that are too large for such a command to handle in one run. Engines keep it. */
+extern _Atomic uint64_t exec_job_large_values;
 void exec_job_wake(struct exec_job *job);
 /* False if another thread has borrowed or holds the job's shard. */
 bool exec_job_on_own_thread(const struct exec_job *job);

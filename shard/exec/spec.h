@@ -63,6 +63,8 @@ enum cmd_flag {
     CMD_LINKED = 1u << 28,
     /* The command gets its field names from the connection: HIMPORT SET. */
     CMD_NEEDS_FIELDS = 1u << 29,
+    /* A SPREAD_JOB that runs like SPREAD_KEY unless the node has values that need a job (job.h): DUMP. */
+    CMD_SELDOM_JOB = 1u << 30,
 };
 /* ACL categories, beyond those that follow from the flags (@read, @write, @fast, @slow, @admin,
  * …). */

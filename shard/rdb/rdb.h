@@ -95,6 +95,9 @@ MUST_CHECK bool rdb_try_dump(struct buf *out, const struct record *r); /* false:
 /* Appends version and checksum of what was written from `from` on; and the other way. False: damaged, or of a newer
  * version. */
 void rdb_seal(struct buf *out, size_t from);
+/* The same for a payload whose CRC-64 so far is known. */
+#define RDB_SEAL_BYTES 10u
+void rdb_add_seal(struct buf *out, uint64_t crc);
 MUST_CHECK bool rdb_unseal(struct bytes payload, struct bytes *inside_out);
 /* A type and a value, to be loaded. False: damaged, or of a newer version. */
 MUST_CHECK bool rdb_payload_open(struct bytes payload, uint8_t *type_out, struct bytes *value_out);

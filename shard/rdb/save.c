@@ -18,7 +18,6 @@
 #define PLAIN_VERSION 8u /* Redis 4 */
 #define FILE_VERSION 10u /* Redis 7.0 */
 #define UNSUMMED_VERSION 15u
-#define SEAL_BYTES 10u
 
 /* ---- lengths and strings, as in.c reads them */
 
@@ -280,26 +279,32 @@ static uint16_t version_of(uint8_t type)
     return type == RDB_STREAM_2 ? 10 : PLAIN_VERSION; /* 7.0 */
 }
 
-static void seal(struct buf *out, size_t from, uint16_t version)
+/* `crc` is that of the bytes before `from`. */
+static void seal(struct buf *out, size_t from, uint16_t version, uint64_t crc)
 {
     buf_add(out, &version, sizeof version);
-    uint64_t crc = crc64(0, out->data + from, out->len - from);
+    crc = crc64(crc, out->data + from, out->len - from);
     buf_add(out, &crc, sizeof crc);
+}
+
+void rdb_add_seal(struct buf *out, uint64_t crc)
+{
+    seal(out, out->len, PLAIN_VERSION, crc);
 }
 
 void rdb_seal(struct buf *out, size_t from)
 {
-    seal(out, from, PLAIN_VERSION);
+    seal(out, from, PLAIN_VERSION, 0);
 }
 
 bool rdb_try_dump(struct buf *out, const struct record *r)
 {
     uint16_t version = version_of(rdb_type_of(r));
-    if (!buf_try_room(out, 1 + rdb_value_bytes_max(r) + SEAL_BYTES)) return false;
+    if (!buf_try_room(out, 1 + rdb_value_bytes_max(r) + RDB_SEAL_BYTES)) return false;
     size_t from = out->len;
     buf_add_byte(out, rdb_type_of(r));
     rdb_save_value(out, r);
-    seal(out, from, version);
+    seal(out, from, version, 0);
     return true;
 }
 
@@ -307,11 +312,11 @@ static bool unseal(struct bytes payload, uint8_t *type, struct bytes *inside_out
 {
     uint16_t version;
     uint64_t crc;
-    if (payload.len < SEAL_BYTES) return false;
-    const uint8_t *seal = payload.data + payload.len - SEAL_BYTES;
+    if (payload.len < RDB_SEAL_BYTES) return false;
+    const uint8_t *seal = payload.data + payload.len - RDB_SEAL_BYTES;
     memcpy(&version, seal, sizeof version);
     memcpy(&crc, seal + sizeof version, sizeof crc);
-    *inside_out = bytes_view(payload.data, payload.len - SEAL_BYTES);
+    *inside_out = bytes_view(payload.data, payload.len - RDB_SEAL_BYTES);
     /* Redis 8.10 leaves the checksum out of the payloads that it sends to its replicas. */
     bool may_lack_sum = version >= UNSUMMED_VERSION && version <= RDB_VERSION_MAX;
     return rdb_know_version(version, type) &&
@@ -327,7 +332,7 @@ bool rdb_unseal(struct bytes payload, struct bytes *inside_out)
 bool rdb_payload_open(struct bytes payload, uint8_t *type_out, struct bytes *value_out)
 {
     struct bytes inside;
-    if (payload.len <= SEAL_BYTES) return false;
+    if (payload.len <= RDB_SEAL_BYTES) return false;
     *type_out = payload.data[0];
     if (!unseal(payload, type_out, &inside)) return false;
     *value_out = bytes_view(inside.data + 1, inside.len - 1);

@@ -104,6 +104,10 @@ struct engine_type {
      * value and runs on any thread. False: what it has added is void. */
     bool (*as_json)(struct bytes effect, struct buf *out);
 
+    /* Optional: these make DUMP, or COPY within a database, a job (shard/exec/job.h). False: the command does its work at once. */
+    bool (*begin_dump)(struct exec *x, const struct record *source);
+    bool (*begin_copy)(struct exec *x, const struct record *source, bool replaces);
+
     /* These three are O(1). */
     uint64_t (*len)(const struct engine_value *v); /* elements */
     size_t (*bytes)(const struct engine_value *v); /* all its memory; never more than it has */

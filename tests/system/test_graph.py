@@ -1,5 +1,7 @@
 """Graphs: their commands and replies, statements that fail or take long, and what the keyspace does for them."""
+import functools
 import random
+import select
 import shutil
 import socket
 import struct
@@ -448,3 +450,78 @@ def test_links_of_version_2_still_open(tmp_path):
     with start_moon(folder=str(tmp_path)) as node, node.client(resp=3, timeout=120) as c:
         until(lambda: has_saved_links(c, 2100, key="g"))
         assert finds_itself(c, key="g")
+
+
+# ---- DUMP and COPY of a large graph
+
+def fill_large(c, key=HERE, count=8000):
+    run(c, "CREATE INDEX FOR (n:L) ON (n.i)", f"UNWIND range(1, {count}) AS i CREATE (:L {{i: i, s: 'node ' + i}})-[:R {{w: i}}]->()", key=key)
+    return c.call("DEBUG", "DIGEST-VALUE", key)
+
+
+@pytest.mark.parametrize("to", [NEAR, FAR], ids=["near", "far"])
+def test_a_large_graph_is_copied_and_dumped(c, to):
+    content = fill_large(c)
+    c.call("PEXPIREAT", HERE, 2**42)
+    c.call("SET", to, "old")
+    assert c.call("COPY", HERE, to) == 0 and "exists" in refusal(c, "GRAPH.COPY", HERE, to)
+    for commands, replies in [([("COPY", HERE, to, "REPLACE")], [1]), ([("DEL", to), ("GRAPH.COPY", HERE, to)], [1, b"OK"]),
+                              ([("DEL", to), ("MULTI",), ("COPY", HERE, to), ("EXEC",)], [1, b"OK", b"QUEUED", [1]])]:
+        assert c.pipeline([*commands, ("PEXPIRETIME", to)]) == [*replies, 2**42]
+        assert rows(c, "MATCH (n:L {i: 7})-[r]->() RETURN r.w", key=to) == [[7]]
+        c.call("PERSIST", to)
+        assert c.call("DEBUG", "DIGEST-VALUE", to) == content
+    payload, nothing = c.pipeline([("DUMP", to), ("DUMP", "missing")])
+    c.call("RESTORE", to, 0, payload, "REPLACE")
+    assert nothing is None and c.call("DEBUG", "DIGEST-VALUE", to) == content
+    c.call("SET", "plain", "text")
+    assert c.call("COPY", "plain", to, "REPLACE") == 1 and c.call("DUMP", to) == c.call("DUMP", "plain")
+
+
+def test_others_are_served_beside_copies_and_dumps(node, c):
+    """Each attempt tries to act while the command still runs. A busy machine may let the command end first."""
+    fill_large(c, count=30000)
+
+    def overlaps(command, action):
+        c.call("DEL", FAR, "source")
+        c.call("COPY", HERE, "source")
+        with node.client(timeout=120) as other:
+            who = other.call("CLIENT", "ID")
+            other.send(encode(command))
+            while b"flags=b" not in c.call("CLIENT", "LIST", "ID", who):
+                if select.select([other.socket], [], [], 0)[0]:
+                    return False
+            return action(other, who)
+
+    def write_and_delete(other, _):
+        c.pipeline([("GRAPH.QUERY", "source", "MATCH (n:L {i: 1}) DELETE n"), ("DEL", "source"), ("SET", "source", "text")])
+        reply = other.read_raw()
+        if reply.startswith(b"$"):
+            c.call("RESTORE", FAR, 0, reply.partition(b"\r\n")[2][:-2])
+        assert c.call("DEBUG", "DIGEST-VALUE", FAR) == c.call("DEBUG", "DIGEST-VALUE", HERE)
+        return True
+
+    def take_the_name(other, _):
+        is_first = c.call("SETNX", FAR, "mine")
+        assert other.read_raw() == b":%d\r\n" % (1 - is_first)
+        return is_first and c.call("GET", FAR) == b"mine"
+
+    def cancel(other, who):
+        return c.call("CLIENT", "UNBLOCK", who) and other.read_raw().startswith(b"-UNBLOCKED") and not c.call("EXISTS", FAR)
+
+    for case in [(["DUMP", "source"], write_and_delete), (["GRAPH.COPY", "source", FAR], write_and_delete),
+                 (["COPY", "source", FAR], take_the_name), (["COPY", "source", FAR], cancel)]:
+        until(functools.partial(overlaps, *case))
+
+
+def test_a_copy_in_slices_is_logged_and_replicated(tmp_path):
+    with start_moon(shards=2, folder=str(tmp_path), appendonly="yes", args=DEBUG) as node, start_moon(args=DEBUG) as replica:
+        with node.client(timeout=120) as c, replica.client(timeout=120) as r:
+            follow(r, node.port)
+            content = fill_large(c)
+            assert c.pipeline([("SET", NEAR, "old"), ("COPY", HERE, NEAR, "REPLACE"), ("GRAPH.COPY", HERE, FAR)]) == [b"OK", 1, b"OK"]
+            catch_up(c, r)
+            assert r.call("DEBUG", "DIGEST-VALUE", NEAR, FAR) == 2 * content
+            c.send(encode(["COPY", HERE, FAR, "REPLACE"]))  # The node stops beside it.
+    with start_moon(folder=str(tmp_path), appendonly="yes", args=DEBUG) as node, node.client(timeout=120) as c:
+        assert c.call("DEBUG", "DIGEST-VALUE", NEAR, FAR) == 2 * content
