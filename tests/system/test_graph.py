@@ -525,3 +525,18 @@ def test_a_copy_in_slices_is_logged_and_replicated(tmp_path):
             c.send(encode(["COPY", HERE, FAR, "REPLACE"]))  # The node stops beside it.
     with start_moon(folder=str(tmp_path), appendonly="yes", args=DEBUG) as node, node.client(timeout=120) as c:
         assert c.call("DEBUG", "DIGEST-VALUE", NEAR, FAR) == 2 * content
+
+
+def test_a_large_graph_is_copied_in_a_txn_a_script_and_a_workspace(node, c):
+    content = fill_large(c)
+    assert c.pipeline([("TXN", "BEGIN"), ("COPY", HERE, FAR), ("TXN", "COMMIT")])[1] == 1
+    assert c.call("EVAL", "return redis.call('COPY', KEYS[1], KEYS[2])", 2, HERE, NEAR) == 1
+    assert c.call("DEBUG", "DIGEST-VALUE", NEAR, FAR) == 2 * content
+    workspace, payload = c.call("WS", "CREATE", "copies"), c.call("DUMP", HERE)
+    c.call("WS", "QUOTA", workspace, "BYTES", c.call("MEMORY", "USAGE", HERE) * 5 // 2)
+    with node.client(timeout=120) as tenant:
+        tenant.call("WS", "AUTH", workspace)
+        tenant.call("RESTORE", "a", 0, payload)
+        assert tenant.call("COPY", "a", "b") == 1 and rows(tenant, "MATCH (n:L) RETURN count(n)", key="b") == [[8000]]
+        assert "quota" in refusal(tenant, "COPY", "a", "c").lower() and not tenant.call("EXISTS", "c")
+    c.call("WS", "DROP", workspace)
