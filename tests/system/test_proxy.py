@@ -1,5 +1,6 @@
 """cluster-mode proxy, and searches over all primaries (docs/operating/proxy.md). The reference is one node with all keys."""
 import random
+import resource
 import struct
 
 import pytest
@@ -257,5 +258,5 @@ def test_a_node_that_refuses_new_links_is_given_up():
     with start_cluster(primaries=2, args=PROXY) as cluster:
         front, far = cluster.primaries
         cluster.wait_ok()
-        far.call("CONFIG", "SET", "masterauth", "changed at one end")
+        resource.prlimit(far.server.pid, resource.RLIMIT_NOFILE, (3, 3))  # Its present links stay.
         soon(lambda: connect(front).call_raw("GET", FAR).startswith(b"-CLUSTERDOWN"))
