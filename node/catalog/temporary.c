@@ -19,6 +19,7 @@ static struct {
     bool drops, has_news;
     struct buf name;
     uint64_t idle_ms_max;
+    uint64_t responsible_s; /* For how many seconds this node has been the one that drops. */
 } sweep = {.name.tag = MEM_NODE};
 
 static bool is_responsible(const struct worker *w)
@@ -60,6 +61,9 @@ static void ask_about_next(struct worker *w)
     struct idle_index idle;
     char db[NUM_I64_TEXT_MAX];
     bool has_next = is_responsible(w) && search_find_idle(&w->shard, sweep.kept, &idle);
+    /* A former replica has not seen its primary's queries, so it counts from when it took over. */
+    while (has_next && sweep.responsible_s * 1000 <= idle.idle_ms_max)
+        has_next = search_find_idle(&w->shard, ++sweep.kept, &idle);
     if (has_next && sweep.link == NULL) sweep.link = data__connect_to_self(w, false, on_link);
     if (!has_next || sweep.link == NULL) {
         end_round();
@@ -122,7 +126,9 @@ static bool pending(const struct worker *w)
 static void cron(struct worker *w, int64_t now_ms)
 {
     (void)now_ms;
-    if (w->index != 0 || sweep.link != NULL) return;
+    if (w->index != 0) return;
+    sweep.responsible_s = is_responsible(w) ? sweep.responsible_s + 1 : 0;
+    if (sweep.link != NULL) return;
     sweep.kept = sweep.replies_due = sweep.db = 0;
     ask_about_next(w);
 }

@@ -3,6 +3,7 @@ import time
 
 from moonlib.cluster import start_cluster
 from moonlib.contents import pairs_of
+from moonlib.psync import follow
 from moonlib.server import start_moon
 from moonlib.together import until
 from moonlib.workspaces import refusal
@@ -43,3 +44,14 @@ def test_a_write_on_any_node_keeps_an_index():
         else:
             assert pairs_of(first.call("FT.INFO", "busy"))["idle_ms"] <= (time.monotonic() - written) * 1000
         until(lambda: [node.call("FT._LIST") for node in cluster.nodes] == [[], []])
+
+
+def test_a_promoted_replica_counts_from_its_promotion():
+    with start_moon(shards=1) as primary, start_moon(shards=1) as replica, primary.client() as c, replica.client() as r:
+        create(c, "busy", 2)
+        follow(r, primary.port)
+        until(lambda: c.pipeline([("FT.SEARCH", "busy", "*")]) and (not r.call("FT._LIST") or pairs_of(r.call("FT.INFO", "busy"))["idle_ms"] > 2000))
+        was_there, promoted = r.call("FT._LIST"), time.monotonic()
+        r.call("REPLICAOF", "NO", "ONE")
+        until(lambda: r.call("FT._LIST") == [])
+        assert not was_there or time.monotonic() - promoted > 1.5

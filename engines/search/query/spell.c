@@ -432,14 +432,37 @@ static void join_spell(struct call *c, void *arg, const struct bytes *parts, uin
     mem_free(MEM_EXEC, s, sizeof *s);
 }
 
+/* Writes the query again as plain quoted words, and reads that. A node of an older version ends if
+ * it cannot parse the query, and its syntax is narrower. */
+static bool simplify(struct spelling *s, struct bytes *argv, uint32_t argc, struct buf *why)
+{
+    struct buf text = {.tag = MEM_EXEC};
+    for (const struct asked_word *w = s->words; w < s->words + s->count; w++) {
+        bool goes_on = w > s->words && w->fields.v == w[-1].fields.v;
+        if (!goes_on && w > s->words) buf_addf(&text, "\" ");
+        for (uint32_t i = 0; !goes_on && i < w->fields.count; i++) {
+            buf_add_byte(&text, i == 0 ? '@' : '|');
+            query_escape(w->fields.v[i], &text);
+        }
+        buf_addf(&text, "%s", goes_on ? " " : w->fields.count > 0 ? ":\"" : "\"");
+        query_escape(w->folded, &text);
+    }
+    if (s->count > 0) buf_add_byte(&text, '"');
+    argv[2] = copy_bytes(buf_bytes(&text), &s->arena);
+    buf_free(&text);
+    s->count = 0;
+    return read_spelling(s, argv, argc, why);
+}
+
 void search__run_spell(struct call *c)
 {
     struct spelling *s = mem_zalloc(MEM_EXEC, sizeof *s);
     struct buf text;
     buf_init(&text, MEM_EXEC);
     arena_init(&s->arena);
-    if (read_spelling(s, c->argv, c->argc, &text)) {
-        question_write(&text, ASK_SPELL, c->db, c->argv, c->argc);
+    struct bytes *argv = copy_args(c->argv, c->argc, &s->arena);
+    if (read_spelling(s, argv, c->argc, &text) && simplify(s, argv, c->argc, &text)) {
+        question_write(&text, ASK_SPELL, c->db, argv, c->argc);
         buf_add_byte(&text, WORD_HAS_FIELDS);
         engine_ask(c, &search_engine, buf_bytes(&text), join_spell, s);
     } else {
