@@ -10,8 +10,8 @@
 #include "shard/base/assert.h"
 #include "shard/base/clock.h"
 
-#define STEPS_AT_ONCE 256u /* between two looks at the clock */
-#define COPY_STEP 512u
+#define STEPS_AT_ONCE 64u /* between two looks at the clock */
+#define COPY_STEP 2048u
 #define COPIED_AT_ONCE (STEPS_AT_ONCE * COPY_STEP)
 
 static _Thread_local struct paced *running;

@@ -3,12 +3,14 @@
  *
  *   crc16   XMODEM: polynomial 0x1021, high bit first, start 0; by carry-less multiplication where it can
  *   crc32c  Castagnoli: reflected 0x82f63b78, start and result inverted; by the processor where it can
- *   crc64   Jones: reflected 0x95ac9329ac4bc9b5, start as given, result as it is */
+ *   crc64   Jones: reflected 0x95ac9329ac4bc9b5, start as given, result as it is; long inputs by carry-less
+ *           multiplication where it can */
 #include "shard/base/crc.h"
 #include "shard/base/codec.h"
 
 #ifdef __x86_64__
 #include <tmmintrin.h>
+#include <wmmintrin.h>
 #endif
 #ifdef __aarch64__
 #include <arm_acle.h>
@@ -178,6 +180,52 @@ __attribute__((target("+crc"))) static uint32_t crc32c_raw_arm(uint32_t crc, con
 }
 #endif
 
+static uint64_t crc64_table(uint64_t crc, const uint8_t *p, size_t len)
+{
+    for (; len >= 8; len -= 8, p += 8) {
+        uint64_t v = load64(p) ^ crc;
+        crc = table64[7][v & 0xff] ^ table64[6][v >> 8 & 0xff] ^ table64[5][v >> 16 & 0xff] ^
+              table64[4][v >> 24 & 0xff] ^ table64[3][v >> 32 & 0xff] ^ table64[2][v >> 40 & 0xff] ^
+              table64[1][v >> 48 & 0xff] ^ table64[0][v >> 56];
+    }
+    for (; len > 0; len--, p++)
+        crc = crc >> 8 ^ table64[0][(crc ^ *p) & 0xff];
+    return crc;
+}
+
+#ifdef __x86_64__
+#define FOLD_BYTES 64u
+static __m128i fold_factors; /* They move the two halves of a lane forward by FOLD_BYTES. */
+static bool folds;
+
+/* Returns x to that power modulo the polynomial of crc64, reflected. The power is 7 modulo 8. */
+static uint64_t power64(uint32_t power)
+{
+    uint64_t crc = UINT64_C(1) << (63 - 7);
+    for (uint32_t i = 0; i < power / 8; i++)
+        crc = crc >> 8 ^ table64[0][crc & 0xff];
+    return crc;
+}
+
+/* Folds the input into four lanes that have the same checksum. It has at least FOLD_BYTES. */
+__attribute__((target("pclmul"))) static uint64_t crc64_folded(uint64_t crc, const uint8_t *p,
+                                                               size_t len)
+{
+    __m128i lanes[FOLD_BYTES / 16];
+    memcpy(lanes, p, sizeof lanes);
+    lanes[0] = _mm_xor_si128(lanes[0], _mm_cvtsi64_si128((long long)crc));
+    for (p += FOLD_BYTES, len -= FOLD_BYTES; len >= FOLD_BYTES; p += FOLD_BYTES, len -= FOLD_BYTES)
+#pragma GCC unroll 4
+        for (uint32_t i = 0; i < FOLD_BYTES / 16; i++) {
+            __m128i low = _mm_clmulepi64_si128(lanes[i], fold_factors, 0x00);
+            __m128i high = _mm_clmulepi64_si128(lanes[i], fold_factors, 0x11);
+            __m128i next = _mm_loadu_si128((const void *)(p + 16 * i));
+            lanes[i] = _mm_xor_si128(_mm_xor_si128(low, high), next);
+        }
+    return crc64_table(crc64_table(0, (const uint8_t *)lanes, sizeof lanes), p, len);
+}
+#endif
+
 __attribute__((constructor(101))) static void crc_start(void)
 {
     tables_first();
@@ -186,6 +234,10 @@ __attribute__((constructor(101))) static void crc_start(void)
 #ifdef __x86_64__
     __builtin_cpu_init();
     if (__builtin_cpu_supports("pclmul")) clmul16_start();
+    folds = __builtin_cpu_supports("pclmul");
+    /* A product of reflected numbers is one place short, which the powers make up for. */
+    fold_factors = _mm_set_epi64x((long long)power64(8 * FOLD_BYTES - 1),
+                                  (long long)power64(8 * FOLD_BYTES + 63));
     if (__builtin_cpu_supports("sse4.2")) crc32c_raw = crc32c_raw_sse42;
 #elif defined(__aarch64__)
     if (getauxval(AT_HWCAP) & HWCAP_CRC32) crc32c_raw = crc32c_raw_arm;
@@ -204,15 +256,8 @@ uint32_t crc32c_table(uint32_t seed, const void *data, size_t len)
 
 uint64_t crc64(uint64_t seed, const void *data, size_t len)
 {
-    const uint8_t *p = data;
-    uint64_t crc = seed;
-    for (; len >= 8; len -= 8, p += 8) {
-        uint64_t v = load64(p) ^ crc;
-        crc = table64[7][v & 0xff] ^ table64[6][v >> 8 & 0xff] ^ table64[5][v >> 16 & 0xff] ^
-              table64[4][v >> 24 & 0xff] ^ table64[3][v >> 32 & 0xff] ^ table64[2][v >> 40 & 0xff] ^
-              table64[1][v >> 48 & 0xff] ^ table64[0][v >> 56];
-    }
-    for (; len > 0; len--, p++)
-        crc = crc >> 8 ^ table64[0][(crc ^ *p) & 0xff];
-    return crc;
+#ifdef __x86_64__
+    if (len >= 2 * FOLD_BYTES && folds) return crc64_folded(seed, data, len);
+#endif
+    return crc64_table(seed, data, len);
 }

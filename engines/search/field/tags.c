@@ -6,7 +6,9 @@
 #include "engines/search/field/gathered.h"
 #include "shard/base/assert.h"
 #include "shard/base/buf.h"
+#include "shard/base/hash.h"
 #include "shard/ds/bptree.h"
+#include "shard/ds/table.h"
 
 #define FREED_AT_ONCE 512u
 #define GATHERED_AT_ONCE 512u /* Tags and windows of their sets. */
@@ -19,12 +21,12 @@ struct tag {
 
 struct tags {
     struct tags_opts opts;
-    struct bptree tree; /* all of one score, so by name */
-    uint64_t bytes;     /* of tags and their sets */
+    struct bptree tree; /* By name. A score is the start of a name, so most steps read no tag. */
+    struct table by_name;
+    uint64_t bytes; /* of tags and their sets */
     uint64_t name_bytes;
     struct buf folded;             /* the value at hand, in lower case */
     uint64_t changes;              /* how often a tag came or went */
-    uint64_t freed, all_freed;     /* at its end: tags so far, and in all */
     struct tags_pattern *patterns; /* Those of running queries, which are told of each change. */
 };
 
@@ -47,6 +49,20 @@ static struct bytes name_of(const void *item)
     return bytes_view(t->name, t->len);
 }
 
+static uint64_t hash_of(const void *item)
+{
+    return hash_bytes(name_of(item));
+}
+
+/* Its first six bytes, which a double holds exactly. */
+static double score_of(struct bytes name)
+{
+    uint64_t start = 0;
+    for (size_t i = 0; i < 6; i++)
+        start = start << 8 | (i < name.len ? name.data[i] : 0u);
+    return (double)start;
+}
+
 struct tags *tags_new(const struct tags_opts *opts)
 {
     struct tags *t = mem_zalloc(MEM_ENGINE, sizeof *t);
@@ -56,8 +72,10 @@ struct tags *tags_new(const struct tags_opts *opts)
     return t;
 }
 
-static void free_tag(struct tags *t, struct tag *tag)
+static void free_tag(void *tags, void *item)
 {
+    struct tags *t = tags;
+    struct tag *tag = item;
     t->bytes -= sizeof *tag + tag->len;
     t->name_bytes -= tag->len;
     t->changes++;
@@ -67,17 +85,7 @@ static void free_tag(struct tags *t, struct tag *tag)
 
 bool tags_free_some(struct tags *t)
 {
-    struct bptree_cursor c;
-    double score;
-    void *item;
-    if (t->freed < t->all_freed || t->all_freed == 0) {
-        t->all_freed = t->tree.count;
-        bptree_seek(&t->tree, t->freed, 1, &c);
-        for (uint32_t i = 0; i < FREED_AT_ONCE && bptree_next(&c, 1, &score, &item);
-             i++, t->freed++)
-            free_tag(t, item);
-        if (t->freed > 0) return true;
-    }
+    if (table_drain(&t->by_name, FREED_AT_ONCE, free_tag, t)) return true;
     if (!bptree_free_slice(&t->tree, FREED_AT_ONCE)) return true;
     buf_free(&t->folded);
     mem_free(MEM_ENGINE, t, sizeof *t);
@@ -90,16 +98,25 @@ bool tags_free_some(struct tags *t)
 static struct bptree_cursor seek(const struct tags *t, struct bytes name)
 {
     struct bptree_cursor c;
-    bptree_seek(&t->tree, bptree_count_keys(&t->tree, name, false, name_of), 1, &c);
+    uint64_t from = bptree_count_scores(&t->tree, score_of(name), false);
+    uint64_t to = bptree_count_scores(&t->tree, score_of(name), true);
+    while (from < to) {
+        uint64_t middle = from + (to - from) / 2;
+        double score;
+        void *item;
+        bptree_seek(&t->tree, middle, 1, &c);
+        if (bptree_next(&c, 1, &score, &item) && bytes_compare(name_of(item), name) < 0)
+            from = middle + 1;
+        else
+            to = middle;
+    }
+    bptree_seek(&t->tree, from, 1, &c);
     return c;
 }
 
 static struct tag *find(const struct tags *t, struct bytes name)
 {
-    struct bptree_cursor c = seek(t, name);
-    double score;
-    void *item;
-    return bptree_next(&c, 1, &score, &item) && bytes_equal(name_of(item), name) ? item : NULL;
+    return table_find(&t->by_name, hash_bytes(name), name, name_of, NULL);
 }
 
 static struct tag *make(struct tags *t, struct bytes name)
@@ -107,7 +124,9 @@ static struct tag *make(struct tags *t, struct bytes name)
     struct tag *tag = mem_zalloc(MEM_ENGINE, sizeof *tag + name.len);
     tag->len = (uint32_t)name.len;
     if (name.len > 0) memcpy(tag->name, name.data, name.len);
-    if (!bptree_try_insert(&t->tree, 0, tag, name_of)) mem_die(sizeof *tag);
+    if (!bptree_try_insert(&t->tree, score_of(name), tag, name_of) ||
+        !table_insert(&t->by_name, hash_bytes(name), tag, hash_of, NULL))
+        mem_die(sizeof *tag);
     t->bytes += sizeof *tag + name.len;
     t->name_bytes += name.len;
     t->changes++;
@@ -176,13 +195,15 @@ static void put_one(struct tags *t, uint32_t doc, struct bytes name)
 
 static void remove_one(struct tags *t, uint32_t doc, struct bytes name)
 {
-    struct tag *tag = find(t, name);
+    struct table_pos pos;
+    struct tag *tag = table_find(&t->by_name, hash_bytes(name), name, name_of, &pos);
     if (tag == NULL) return; /* it was there twice */
     t->bytes -= tag->docs.bytes;
     docset_remove(&tag->docs, doc);
     t->bytes += tag->docs.bytes;
     if (tag->docs.docs > 0) return;
-    bptree_remove(&t->tree, 0, tag, name_of);
+    bptree_remove(&t->tree, score_of(name), tag, name_of);
+    table_remove(&t->by_name, &pos, hash_of);
     free_tag(t, tag);
 }
 
@@ -220,7 +241,7 @@ uint64_t tags_name_bytes(const struct tags *t)
 
 uint64_t tags_bytes(const struct tags *t)
 {
-    return sizeof *t + t->bytes + t->tree.bytes;
+    return sizeof *t + t->bytes + t->tree.bytes + table_bytes(&t->by_name);
 }
 
 /* ---- One tag as a part of a query */

@@ -175,6 +175,19 @@ struct doc *docs_by_first(const struct docs *d, uint32_t first)
     return doc != NULL && doc->first == first ? doc : NULL;
 }
 
+void docs_prefetch_firsts(const struct docs *d, const uint32_t *firsts, uint32_t count,
+                          const struct doc **out)
+{
+    for (uint32_t i = 0; i < count; i++) {
+        const struct docs_page *p = page_of(d, firsts[i]);
+        out[i] = p == NULL ? NULL : p->at[firsts[i] % WINDOW_DOCS];
+    }
+    for (uint32_t i = 0; i < count; i++) {
+        __builtin_prefetch(out[i]);
+        __builtin_prefetch((const void *)((uintptr_t)out[i] + sizeof *out[i] + 8));
+    }
+}
+
 const uint64_t *docs_live(const struct docs *d, uint32_t base)
 {
     const struct docs_page *p = page_of(d, base);

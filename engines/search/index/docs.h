@@ -55,6 +55,10 @@ void docs_set_expire(struct docs *d, struct doc *doc, int64_t expire_ms);
 /* These return the document that has this number now, or that had it first, or NULL. */
 struct doc *docs_at(const struct docs *d, uint32_t number);
 struct doc *docs_by_first(const struct docs *d, uint32_t first);
+/* Finds that for several, so that their cache misses overlap. It only prefetches the documents, and
+ * one that is returned may have had another number first. */
+void docs_prefetch_firsts(const struct docs *d, const uint32_t *firsts, uint32_t count,
+                          const struct doc **out);
 /* Bits of a window; NULL: none. */
 const uint64_t *docs_live(const struct docs *d, uint32_t base);
 /* Clears the bits of a window's documents that are gone or have expired. */

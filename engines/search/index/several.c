@@ -6,6 +6,9 @@
 
 #include "engines/search/index/past.h"
 #include "engines/search/vector/inspect.h"
+#include "shard/base/hash.h"
+#include "shard/exec/engines.h"
+#include "shard/types/value.h"
 
 #define NONE UINT32_MAX
 #define FREED_NODES 1024u
@@ -128,11 +131,54 @@ struct field_search {
     struct buf hits, only;
 };
 
+static void prefetch_field(const struct record **records, uint32_t count, const struct field *f)
+{
+    uint64_t hash = hash_bytes(f->path);
+    for (uint32_t i = 0; i < count; i++)
+        __builtin_prefetch(record_out(records[i])->ptr);
+    for (uint32_t i = 0; i < count; i++)
+        value_prefetch_bucket(records[i], hash);
+    for (uint32_t i = 0; i < count; i++)
+        (void)value_prefetch_item(records[i], hash);
+}
+
+/* Eight cache misses lie between a document's number and its vector, each waiting for the one before.
+ * They are taken one sweep at a time, for all documents together. */
+static void prefetch_vectors(void *store, const uint32_t *firsts, uint32_t count)
+{
+    const union store *s = store;
+    const struct index *ix = s->owner;
+    const struct keyspace *ks = engine_shard(ix->host)->ks;
+    const struct doc *docs[VECTOR_PREFETCH_MAX];
+    const struct table_bucket *buckets[VECTOR_PREFETCH_MAX];
+    const struct record *records[VECTOR_PREFETCH_MAX];
+    UNINITIALIZED struct db_key keys[VECTOR_PREFETCH_MAX];
+    uint64_t hashes[VECTOR_PREFETCH_MAX];
+    uint32_t found = 0, full = 0;
+    docs_prefetch_firsts(&ix->docs, firsts, count, docs);
+    for (uint32_t i = 0; i < count; i++)
+        if (docs[i] != NULL) keys[found++] = db_key(ix->def->db, doc_key(docs[i]));
+    for (uint32_t i = 0; i < found; i++)
+        db_prefetch_slot(ks, &keys[i]);
+    for (uint32_t i = 0; i < found; i++) {
+        buckets[i] = db_prefetch_bucket(ks, &keys[i]);
+        hashes[i] = keys[i].hash;
+    }
+    db_prefetch_records(buckets, hashes, found);
+    for (uint32_t i = 0; i < found; i++) {
+        const struct record *r = records[full] = db_peek(ks, &keys[i]);
+        full += r != NULL && record_type(r) == VALUE_HASH && (r->flags & RECORD_OUT);
+    }
+    prefetch_field(records, full, &ix->def->fields[s - ix->stores]);
+}
+
 struct field_search *field_search_new(union store *s, const struct vector_query *q)
 {
     struct field_search own = {s, *q, .hits.tag = MEM_ENGINE, .only.tag = MEM_ENGINE};
     own.query.blob_of = index_vector;
     own.query.is_at_hand = index_may_be_offloaded(s->owner) ? vector_is_at_hand : NULL;
+    own.query.prefetch =
+        own.query.is_at_hand == NULL && s->owner->view == NULL ? prefetch_vectors : NULL;
     own.query.ctx = s;
     if (vector_search_new(s->vectors, &own.query, &own.search) != RC_OK) return NULL;
     return memcpy(mem_alloc(MEM_ENGINE, sizeof own), &own, sizeof own);
@@ -194,6 +240,7 @@ static bool ask_further(struct field_search *f, uint32_t k)
     q.blob_of = further_vector;
     if (q.is_at_hand != NULL) q.is_at_hand = further_is_at_hand;
     q.plan = NULL;
+    q.prefetch = NULL;
     if (q.only != NULL) translate_filter(f, &q);
     vector_search_free(f->search);
     f->search = NULL;

@@ -28,6 +28,15 @@ static bool begin(struct work *w, const struct engine_answer *a)
 {
     arena_init(&w->arena);
     buf_init(&w->why, MEM_EXEC);
+    const struct plan *plan = a->plan;
+    if (plan != NULL && plan->is_read) {
+        w->asked = plan->asked;
+        w->find = plan->find;
+        w->query = plan->query;
+        w->query.root = memcpy(arena_alloc(&w->arena, sizeof *w->query.root), plan->query.root,
+                               sizeof *w->query.root); /* Matching writes to it. */
+        return true;
+    }
     question_read(&w->asked, a->question, &w->arena);
     return find_read(&w->find, w->asked.argv, w->asked.argc, &w->arena, &w->why) &&
            find_read_query(&w->find, &w->query, &w->arena, &w->why);

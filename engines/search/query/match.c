@@ -19,6 +19,8 @@
 #include "shard/types/hash.h"
 
 #define TOLD_AT_ONCE 32u /* documents between two looks at the clock */
+#define DEAR_AT_ONCE 8u  /* The same, once a slice has lasted so much too long. */
+#define OVERSHOOT_NS 100000u
 #define AWAITED_MAX 128u /* documents that are read from the disk together */
 #define KNN_TRIES_MAX 3u /* After that, a hit whose vector has moved away keeps its place. */
 
@@ -81,6 +83,7 @@ struct match {
     uint64_t pattern_bytes;
     struct work_memory memory;
     bool is_over_budget;
+    bool is_dear;                    /* The caller needs much time for each match. */
     const struct numbers *sorted_by; /* NULL: all are wanted */
     struct numbers_wanted wanted;
     uint64_t unwanted[WINDOW_WORDS]; /* of reading.found */
@@ -216,55 +219,6 @@ static bool is_ignored(const struct match *m, const struct node *n)
     return (n->kind == NODE_NOT || n->kind == NODE_OPTIONAL) && n->kids == NULL;
 }
 
-static uint64_t estimate(const struct match *m, const struct node *n)
-{
-    uint64_t all = m->ix->docs.count, sum = 0;
-    switch (n->kind) {
-    case NODE_NONE:
-        return 0;
-    case NODE_AND:
-        return estimate(m, n->kids);
-    case NODE_OR:
-        for (const struct node *kid = n->kids; kid != NULL; kid = kid->next)
-            sum += estimate(m, kid);
-        return sum;
-    case NODE_WORD:
-    case NODE_TAG:
-    case NODE_RANGE:
-    case NODE_PLACE:
-    case NODE_SHAPE:
-        return n->part->ops->estimate(n->part);
-    case NODE_NEAR:
-        return all / 16;
-    case NODE_KEYS:
-        return n->docs->docs;
-    case NODE_ALL:
-    case NODE_NOT:
-    case NODE_OPTIONAL:
-    case NODE_MISSING:
-        break;
-    case NODE_PATH:
-        return UINT32_MAX; /* It reads each document, so it comes last. */
-    }
-    return all;
-}
-
-/* The fewest first. */
-static void order_kids(const struct match *m, struct node *n)
-{
-    struct node *sorted = NULL;
-    while (n->kids != NULL) {
-        struct node *kid = n->kids, **link = &sorted;
-        uint64_t docs = estimate(m, kid);
-        n->kids = kid->next;
-        while (*link != NULL && estimate(m, *link) <= docs)
-            link = &(*link)->next;
-        kid->next = *link;
-        *link = kid;
-    }
-    n->kids = sorted;
-}
-
 static bool open_node(struct match *m, struct node *n, struct buf *why)
 {
     bool had = n->kids != NULL;
@@ -298,7 +252,7 @@ static bool prepare_nodes(struct match *m, struct node *n, uint64_t until)
             if (m->is_over_budget || slice_over(until)) return true;
         }
         if (prepare_nodes(m, n->kids, until)) return true;
-        if (n->kind == NODE_AND) order_kids(m, n);
+        if (n->kind == NODE_AND) prune_order_kids(n, m->ix->docs.count);
         n->is_prepared = true;
     }
     return false;
@@ -797,6 +751,19 @@ static uint32_t tell_some(struct match *m, const struct visit *v, uint32_t at, u
     return told;
 }
 
+/* Returns the first few of the bits of a word, and leaves the others for the next turn. */
+static uint64_t take_few(struct match *m, uint32_t word, uint64_t bits)
+{
+    uint64_t left = bits;
+    for (uint32_t i = 0; i < DEAR_AT_ONCE; i++)
+        left &= left - 1;
+    if (left == 0) return bits;
+    m->word = word;
+    m->reading.found[word] = left;
+    m->reading.told_below = m->reading.base + word * 64 + (uint32_t)__builtin_ctzll(left);
+    return bits & ~left;
+}
+
 /* What is done with each may take longer than finding them. True: time is over. */
 static bool tell_window(struct match *m, const struct visit *v, uint64_t until)
 {
@@ -808,6 +775,7 @@ static bool tell_window(struct match *m, const struct visit *v, uint64_t until)
         uint64_t bits = live == NULL ? 0 : r->found[i] & live[i];
         r->told_below = r->base + m->word * 64;
         if (bits == 0) continue;
+        if (unlikely(m->is_dear)) bits = take_few(m, i, bits);
         if (m->filter.only != NULL) {
             keep_for_nearest(m, i * 64, bits);
             continue;
@@ -818,8 +786,11 @@ static bool tell_window(struct match *m, const struct visit *v, uint64_t until)
             bits = unchanged;
         }
         told += tell_some(m, v, i * 64, bits);
-        if (told < TOLD_AT_ONCE) continue;
-        if (slice_over(until)) return true;
+        if (told < (m->is_dear ? 1 : TOLD_AT_ONCE)) continue;
+        if (slice_over(until)) {
+            m->is_dear |= slice_over(until + OVERSHOOT_NS);
+            return true;
+        }
         told = 0;
     }
     return false;

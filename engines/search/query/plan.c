@@ -100,6 +100,7 @@ void *plan_new(struct bytes question, uint32_t shards)
     if (!needs_plan(question, shards)) return NULL;
     struct plan *p = mem_zalloc(MEM_EXEC, plan_bytes(shards));
     p->shards = shards;
+    arena_init(&p->arena);
     return p;
 }
 
@@ -127,6 +128,7 @@ void plan_free(void *plan)
     struct plan *p = plan;
     free_walks(p);
     tracing_free(p->tracing);
+    arena_free(&p->arena);
     for (uint32_t i = 0; i < p->shards; i++)
         knn_filter_free(&p->left[i].filter);
     mem_free(MEM_EXEC, p, plan_bytes(p->shards));
@@ -184,7 +186,7 @@ struct vector_query plan_knn_query(const struct plan *p, const struct index *ix,
 /* ---- the step before a round */
 
 struct planning {
-    struct arena arena;
+    struct arena *arena; /* The plan's. */
     struct index *ix;
     struct reading reading; /* It keeps the index, and with it the graph, from being freed. */
     struct query query;
@@ -193,18 +195,20 @@ struct planning {
     struct vector_plan *walks; /* NULL if no walk is running. */
 };
 
-static bool read_query(struct planning *j, struct asked *q)
+static bool read_query(struct planning *j, struct plan *p, struct asked *q)
 {
     struct buf why = {.tag = MEM_EXEC};
     struct aggregate rows;
-    struct find find;
     bool ok;
     if (q->kind == ASK_ROWS) {
-        ok = aggregate_read(&rows, q->argv, q->argc, j->ix->def, &j->arena, &why);
+        ok = aggregate_read(&rows, q->argv, q->argc, j->ix->def, j->arena, &why);
         if (ok) j->query = rows.query;
     } else {
-        ok = find_read(&find, q->argv, q->argc, &j->arena, &why) && !find.has_as_of &&
-             find_read_query(&find, &j->query, &j->arena, &why);
+        ok = find_read(&p->find, q->argv, q->argc, j->arena, &why) && !p->find.has_as_of &&
+             find_read_query(&p->find, &j->query, j->arena, &why);
+        p->is_read = ok && j->query.root->kind == NODE_ALL;
+        p->asked = *q;
+        p->query = j->query;
         (void)read_bytes(&q->rest);
         j->query.knn.k = read_u32(&q->rest);
         j->query.key_prefix = read_bytes(&q->rest);
@@ -220,10 +224,12 @@ static bool begin_planning(struct planning *j, struct engine_state *e,
     struct plan *p = a->plan;
     struct asked q;
     free_walks(p);
-    question_read(&q, a->question, &j->arena);
+    p->is_read = false;
+    arena_rewind(&p->arena, (struct arena_mark){0});
+    question_read(&q, a->question, j->arena);
     if (q.kind == ASK_TAGS && p->round == 1) p->tracing = tracing_new(e, &q);
     j->ix = catalog_look(e, q.db, q.argv[1]);
-    if (q.kind == ASK_TAGS || j->ix == NULL || !read_query(j, &q)) return false;
+    if (q.kind == ASK_TAGS || j->ix == NULL || !read_query(j, p, &q)) return false;
     p->nears_count = plan_number_nears(j->query.root, 0);
     if (p->nears_count > 0) p->nears = mem_zalloc(MEM_EXEC, p->nears_count * sizeof *p->nears);
     return true;
@@ -250,7 +256,7 @@ static void begin_near(struct planning *j, struct plan *p, const struct node *n)
 /* A shard that has left no filter for this graph lets all pass, and checks its candidates itself. */
 static const struct vector_filter *gather_filters(struct planning *j, const struct plan *p)
 {
-    struct vector_filter *all = arena_alloc(&j->arena, p->shards * sizeof *all);
+    struct vector_filter *all = arena_alloc(j->arena, p->shards * sizeof *all);
     for (uint32_t i = 0; i < p->shards; i++) {
         const struct knn_filter *f = &p->left[i].filter;
         all[i] = p->left[i].graph_id == vectors_team_id(j->vectors)
@@ -298,7 +304,7 @@ bool plan_step(struct engine_state *e, struct engine_answer *a, uint32_t budget_
     bool has_work = true;
     if (j == NULL) {
         a->job = j = mem_zalloc(MEM_EXEC, sizeof *j);
-        arena_init(&j->arena);
+        j->arena = &((struct plan *)a->plan)->arena;
         has_work = begin_planning(j, e, a);
         j->reading.next = has_work ? j->ix->readings : NULL;
         if (has_work) j->ix->readings = &j->reading;
@@ -306,7 +312,6 @@ bool plan_step(struct engine_state *e, struct engine_answer *a, uint32_t budget_
     if (has_work && !a->cancelled && walk_some(j, a->plan, budget_us)) return true;
     if (j->walks != NULL) vector_plan_stop(j->vectors, j->walks);
     if (has_work) index_end_reading(e->host, j->ix, &j->reading);
-    arena_free(&j->arena);
     mem_free(MEM_EXEC, j, sizeof *j);
     return false;
 }

@@ -28,6 +28,12 @@ struct plan {
     struct vector_plan **nears; /* By node.number. Any of them may be NULL. */
     uint32_t nears_count;
     struct tracing *tracing;
+    /* A search without a filter is read only once. The shards copy it from here. */
+    struct arena arena;
+    bool is_read;
+    struct asked asked;
+    struct find find;
+    struct query query;
     struct plan_filter {
         uint64_t graph_id; /* 0: the shard has left none. */
         struct knn_filter filter;

@@ -2,6 +2,8 @@
  * it, whatever joins them. Bounds are kept for each 64 documents, which are one word of a bitmap. */
 #include "engines/search/query/prune.h"
 
+#include "engines/search/field/docset.h"
+
 #define PAUSE_MAX 16u
 #define ROUNDING 1.000001 /* A bound is computed in another order than the score. */
 
@@ -33,4 +35,54 @@ bool prune_by_score(struct pruning *p, const struct node *root, uint32_t base, d
     p->pause_left = p->pause;
     if (p->pause < PAUSE_MAX) p->pause++;
     return false;
+}
+
+/* ---- The order of an AND */
+
+static uint64_t estimate(const struct node *n, uint64_t all)
+{
+    uint64_t sum = 0;
+    switch (n->kind) {
+    case NODE_NONE:
+        return 0;
+    case NODE_AND:
+        return estimate(n->kids, all);
+    case NODE_OR:
+        for (const struct node *kid = n->kids; kid != NULL; kid = kid->next)
+            sum += estimate(kid, all);
+        return sum;
+    case NODE_WORD:
+    case NODE_TAG:
+    case NODE_RANGE:
+    case NODE_PLACE:
+    case NODE_SHAPE:
+        return n->part->ops->estimate(n->part);
+    case NODE_NEAR:
+        return all / 16;
+    case NODE_KEYS:
+        return n->docs->docs;
+    case NODE_ALL:
+    case NODE_NOT:
+    case NODE_OPTIONAL:
+    case NODE_MISSING:
+        break;
+    case NODE_PATH:
+        return UINT32_MAX; /* It reads each document, so it comes last. */
+    }
+    return all;
+}
+
+void prune_order_kids(struct node *n, uint64_t all)
+{
+    struct node *sorted = NULL;
+    while (n->kids != NULL) {
+        struct node *kid = n->kids, **link = &sorted;
+        uint64_t docs = estimate(kid, all);
+        n->kids = kid->next;
+        while (*link != NULL && estimate(*link, all) <= docs)
+            link = &(*link)->next;
+        kid->next = *link;
+        *link = kid;
+    }
+    n->kids = sorted;
 }

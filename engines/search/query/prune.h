@@ -1,5 +1,5 @@
-/* Block-max pruning: finds the documents of a window that can still enter the best hits, before
- * their postings are read. It runs on the shard (ADR 151). */
+/* Spares a query work, on the shard. Block-max pruning finds the documents of a window that can still
+ * enter the best hits, before their postings are read (ADR 151). An AND begins with its rarest part. */
 #ifndef MOON_SEARCH_QUERY_PRUNE_H
 #define MOON_SEARCH_QUERY_PRUNE_H
 
@@ -13,5 +13,8 @@ struct pruning {                /* It begins zeroed. */
  * undefined, if it cannot tell or that is most of them. */
 bool prune_by_score(struct pruning *p, const struct node *root, uint32_t base, double bar,
                     uint64_t *wanted);
+
+/* Sorts the prepared parts of an AND, the one with the fewest matches first. The index has `all`. */
+void prune_order_kids(struct node *n, uint64_t all);
 
 #endif

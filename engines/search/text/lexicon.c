@@ -164,10 +164,17 @@ void lexicon_remove(struct lexicon *l, struct bytes word)
 
 void lexicon_free(struct lexicon *l)
 {
-    while (l->count != 0)
+    (void)lexicon_free_some(l, UINT32_MAX);
+}
+
+bool lexicon_free_some(struct lexicon *l, uint32_t leaves)
+{
+    for (; l->count != 0 && leaves > 0; leaves--)
         remove_leaf(l, l->count - 1);
+    if (l->count != 0) return true;
     mem_free(MEM_ENGINE, l->roots, l->cap * sizeof *l->roots);
     *l = (struct lexicon){.roots = NULL};
+    return false;
 }
 
 uint64_t lexicon_bytes(const struct lexicon *l)

@@ -13,6 +13,7 @@ struct lexicon {
     uint32_t count, cap;
 };
 void lexicon_free(struct lexicon *l);
+bool lexicon_free_some(struct lexicon *l, uint32_t leaves); /* Returns true if there are more. */
 uint64_t lexicon_bytes(const struct lexicon *l);
 /* A word of 1 … 255 bytes that is not there. */
 void lexicon_add(struct lexicon *l, struct bytes word, void *item);

@@ -206,6 +206,6 @@ static void free_term(void *ctx, void *item)
 
 bool text__free_terms(struct text *t, uint32_t max)
 {
-    lexicon_free(&t->lexicon);
-    return table_drain(&t->words, max, free_term, t) || table_drain(&t->stems, max, free_term, t);
+    return lexicon_free_some(&t->lexicon, max) || table_drain(&t->words, max, free_term, t) ||
+           table_drain(&t->stems, max, free_term, t);
 }

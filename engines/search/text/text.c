@@ -11,7 +11,7 @@
 #include "shard/base/codec.h"
 #include "shard/base/hash.h"
 
-enum { BATCH_WORDS = 32, FREED_TERMS = 300, PINNED_PASSED = 64 };
+enum { BATCH_WORDS = 32, FREED_TERMS = 64, PINNED_PASSED = 64 };
 
 /* `its` is no form of `it`. As RediSearch counts. */
 #define STEMMED_BYTES_MIN 4u
@@ -145,8 +145,6 @@ static struct entry *entry_of(struct text *t, struct term *term)
     struct entry *e = &o->entries[o->entries_count++];
     *e = (struct entry){.term = term};
     term->entry = o->entries_count;
-    /* For text__close(). */
-    if (term->in.tail != NULL) __builtin_prefetch(term->in.tail + term->in.tail_len, 1);
     return e;
 }
 
@@ -179,9 +177,11 @@ static bool batch_fill(struct batch *b, struct words *words)
     while (b->count < BATCH_WORDS && words_next(words, &word)) {
         uint32_t at = b->at[b->count];
         memcpy(b->text + at, word.text.data, word.text.len);
-        b->hashes[b->count++] = hash_bytes(word.text);
-        b->at[b->count] = at + (uint32_t)word.text.len;
+        b->at[++b->count] = at + (uint32_t)word.text.len;
     }
+    /* Reading a word right after it was written in other pieces would wait for those writes. */
+    for (uint32_t i = 0; i < b->count; i++)
+        b->hashes[i] = hash_bytes(bytes_view(b->text + b->at[i], b->at[i + 1] - b->at[i]));
     return b->count != 0;
 }
 
@@ -193,9 +193,13 @@ static void batch_find(struct text *t, struct batch *b)
         (void)table_prefetch_item(&t->words, b->hashes[i]);
     for (uint32_t i = 0; i < b->count; i++) {
         struct bytes word = bytes_view(b->text + b->at[i], b->at[i + 1] - b->at[i]);
-        struct term *term = text__word(t, word, b->hashes[i]);
-        b->terms[i] = term;
-        if (term->stem != NULL) __builtin_prefetch(term->stem, 1);
+        b->terms[i] = text__word(t, word, b->hashes[i]);
+    }
+    /* Misses of the TLB overlap only in a tight loop without branches. */
+    for (uint32_t i = 0; i < b->count; i++) {
+        const struct term *stem = b->terms[i]->stem != NULL ? b->terms[i]->stem : b->terms[i];
+        __builtin_prefetch(stem, 1);
+        __builtin_prefetch(&stem->entry, 1);
     }
 }
 
@@ -305,8 +309,12 @@ void text__close(struct text *t)
     t->docs++;
     t->words_total += c->words[i];
     t->end = o->doc + 1;
-    for (const struct entry *e = o->entries; e < o->entries + o->entries_count; e++)
-        if (e->tf > c->most[i]) c->most[i] = e->tf < UINT16_MAX ? (uint16_t)e->tf : UINT16_MAX;
+    uint64_t most = 0;
+    for (const struct entry *e = o->entries; e < o->entries + o->entries_count; e++) {
+        __builtin_prefetch((void *)((uintptr_t)e->term->in.tail + e->term->in.tail_len), 1);
+        most = e->tf > most ? e->tf : most;
+    }
+    c->most[i] = most < UINT16_MAX ? (uint16_t)most : UINT16_MAX;
     struct buf places;
     buf_init(&places, MEM_ENGINE);
     for (uint32_t k = 0; k < o->entries_count; k++) {

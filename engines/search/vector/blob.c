@@ -8,6 +8,8 @@
 
 #define PIECE 64u /* numbers made wide at a time: they stay in the first cache */
 
+typedef float loose_float __attribute__((aligned(1), may_alias));
+
 uint32_t blob_item_bytes(enum vector_type type)
 {
     static const uint8_t bytes[] = {
@@ -35,14 +37,11 @@ static double from_half(uint16_t half)
 /* `count` numbers of a blob, which need not be aligned. */
 static void widen(enum vector_type type, const uint8_t *from, uint32_t count, double *out)
 {
-    float f;
     uint16_t half;
     switch (type) {
     case VECTOR_FLOAT32:
-        for (uint32_t i = 0; i < count; i++) {
-            memcpy(&f, from + 4 * i, 4);
-            out[i] = (double)f;
-        }
+        EACH_LANE (i, count, out[i] = (double)((const loose_float *)(const void *)from)[i])
+            ;
         return;
     case VECTOR_FLOAT64:
         memcpy(out, from, sizeof *out * count);
@@ -65,15 +64,28 @@ static void widen(enum vector_type type, const uint8_t *from, uint32_t count, do
     }
 }
 
+/* The sum has eight parts, so that no addition waits for the one before it. */
+static double length_of(const double *x, uint32_t dim)
+{
+    double parts[8] = {0}, square = 0;
+    size_t i = 0;
+    for (; i + 8 <= dim; i += 8)
+#pragma GCC unroll 8
+        for (size_t k = 0; k < 8; k++)
+            parts[k] += x[i + k] * x[i + k];
+    for (; i < dim; i++)
+        square += x[i] * x[i];
+    for (size_t k = 0; k < 8; k++)
+        square += parts[k];
+    return sqrt(square);
+}
+
 enum rc blob_read(enum vector_type type, uint32_t dim, struct bytes blob, double *out,
                   double *norm_out)
 {
     if (blob.len != (size_t)dim * blob_item_bytes(type)) return RC_INVALID;
     widen(type, blob.data, dim, out);
-    double square = 0;
-    for (uint32_t i = 0; i < dim; i++)
-        square += out[i] * out[i];
-    double norm = sqrt(square);
+    double norm = length_of(out, dim);
     if (!(norm <= (double)FLT_MAX)) return RC_INVALID; /* of what is no number, too */
     *norm_out = norm;
     return RC_OK;
@@ -83,19 +95,16 @@ double blob_prepare(enum vector_metric metric, uint32_t dim, double *x, double n
 {
     if (metric != VECTOR_COSINE || norm == 0) return norm;
     double inverse = 1 / norm;
-    for (uint32_t i = 0; i < dim; i++)
-        x[i] *= inverse;
+    EACH_LANE (i, dim, x[i] *= inverse)
+        ;
     return 1;
 }
 
 double blob_subtract(uint32_t dim, double *x, const float *centre)
 {
-    double square = 0;
-    for (uint32_t i = 0; i < dim; i++) {
-        x[i] -= (double)centre[i];
-        square += x[i] * x[i];
-    }
-    return sqrt(square);
+    EACH_LANE (i, dim, x[i] -= (double)centre[i])
+        ;
+    return length_of(x, dim);
 }
 
 static void add(const double *a, const double *b, uint32_t count, bool apart, struct sums *out)

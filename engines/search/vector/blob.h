@@ -7,6 +7,22 @@
 struct kernels;
 
 /* Bytes of one number. */
+/* Runs a statement for each index below `count`, in a way that becomes SIMD at -O2. The arrays that
+ * it reads and writes must be the same or apart. */
+#define EACH_LANE(i, count, statement)                                                             \
+    do {                                                                                           \
+        size_t whole_ = (size_t)(count) & ~(size_t)7;                                              \
+        LANES_ARE_APART for (size_t i = 0; i < whole_; i++) statement;                             \
+        for (size_t i = whole_; i < (count); i++)                                                  \
+            statement;                                                                             \
+    } while (0)
+#ifdef __clang__
+#define LANES_ARE_APART
+#else
+#define PRAGMA_OF(words) _Pragma(#words)
+#define LANES_ARE_APART PRAGMA_OF(GCC ivdep)
+#endif
+
 uint32_t blob_item_bytes(enum vector_type type);
 /* Into `out`, dim numbers, with the length of the vector. RC_INVALID: another size, no number (NaN, infinity), or
  * longer than a float can say. */

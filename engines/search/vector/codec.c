@@ -3,6 +3,7 @@
 #include <math.h>
 #include <string.h>
 
+#include "engines/search/vector/blob.h"
 #include "engines/search/vector/kernels.h"
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
@@ -83,24 +84,56 @@ static void make_signs(struct codec *c, uint64_t seed)
 static void turn(const struct codec *c, const double *x, double norm, float *out)
 {
     double inverse = norm > 0 ? 1 / norm : 0;
-    for (uint32_t i = 0; i < c->dim; i++)
-        out[i] = (float)(x[i] * inverse);
+    const uint32_t dim = c->dim;
+    EACH_LANE (i, dim, out[i] = (float)(x[i] * inverse))
+        ;
     memset(out + c->dim, 0, sizeof *out * (c->width - c->dim));
     c->kernels->rotate(c, out);
 }
 
-/* Index of the level nearest to `x`. */
-static uint8_t nearest(const struct codec *c, float x)
+/* Finds the nearest level for each coordinate of a group, and its index. */
+static void choose_levels(const struct codec *c, const float *restrict y, uint8_t *restrict index,
+                          int32_t *restrict levels)
 {
-    float at = c->bits == 8 ? x + 128.5f : 2 * x + 128, least = c->bits == 8 ? 1 : 0;
-    at = at < least ? least : at > 255 ? 255 : at;
-    return c->bits == 8 ? (uint8_t)at : c->nearest[(uint8_t)at];
+    const bool is_own = c->bits == 8;
+    const float times = is_own ? c->spread : 2 * c->spread, zero = is_own ? 128.5f : 128;
+    const int32_t least = is_own, offset = c->offset;
+    for (uint32_t i = 0; i < CODEC_GROUP; i++) {
+        int32_t at = (int32_t)(y[i] * times + zero);
+        at = at < least ? least : at;
+        levels[i] = at > 255 ? 255 : at;
+    }
+    for (uint32_t i = 0; i < CODEC_GROUP; i++) {
+        index[i] = is_own ? (uint8_t)levels[i] : c->nearest[levels[i]];
+        levels[i] = (is_own ? index[i] : c->levels[index[i]]) - offset;
+    }
+}
+
+/* Adds a group's product with whole numbers to *product, and their squares to *square. */
+static void add_group(const float *y, const int32_t *numbers, double *product, int32_t *square)
+{
+    float parts[8] = {0};
+    int32_t squares = 0;
+    for (uint32_t i = 0; i < CODEC_GROUP; i += 8)
+        for (uint32_t k = 0; k < 8; k++)
+            parts[k] += y[i + k] * (float)numbers[i + k];
+    for (uint32_t i = 0; i < CODEC_GROUP; i++)
+        squares += numbers[i] * numbers[i];
+    *square += squares;
+    *product += (double)((parts[0] + parts[4]) + (parts[1] + parts[5])) +
+                (double)((parts[2] + parts[6]) + (parts[3] + parts[7]));
 }
 
 static void pack(uint32_t bits, const uint8_t index[CODEC_GROUP], uint8_t *out)
 {
     if (bits == 8) {
         memcpy(out, index, CODEC_GROUP);
+        return;
+    }
+    if (bits == 4) { /* The usual width. */
+        EACH_LANE (i, CODEC_GROUP / 2,
+                   out[i] = (uint8_t)(index[i] | index[i + CODEC_GROUP / 2] << 4))
+            ;
         return;
     }
     memset(out, 0, 8 * (size_t)bits);
@@ -135,35 +168,45 @@ float codec_encode(const struct codec *c, const double *x, double norm, float *s
     for (uint32_t group = 0; group < c->groups; group++) {
         uint8_t index[CODEC_GROUP];
         const float *y = scratch + (size_t)group * CODEC_GROUP;
-        for (uint32_t i = 0; i < CODEC_GROUP; i++) {
-            index[i] = nearest(c, y[i] * c->spread);
-            int32_t level = (c->bits == 8 ? index[i] : c->levels[index[i]]) - c->offset;
-            product += (double)(y[i] * (float)level);
-            square += level * level;
-        }
+        int32_t levels[CODEC_GROUP];
+        choose_levels(c, y, index, levels);
+        add_group(y, levels, &product, &square);
         pack(c->bits, index, code_out + (size_t)group * 8 * c->bits);
     }
     *error_out = error_of(c, product, square);
     return norm > 0 && product > 0 ? (float)(1 / product) : 0;
 }
 
+/* Returns the largest absolute value. Such floats compare as their bits do. */
+static float largest_of(const float *x, uint32_t count)
+{
+    int32_t most = 0, bits[CODEC_GROUP];
+    float largest;
+    for (uint32_t at = 0; at < count; at += CODEC_GROUP) {
+        memcpy(bits, x + at, sizeof bits);
+        for (uint32_t i = 0; i < CODEC_GROUP; i++)
+            most = (bits[i] & INT32_MAX) > most ? bits[i] & INT32_MAX : most;
+    }
+    memcpy(&largest, &most, sizeof largest);
+    return largest;
+}
+
 void codec_probe(const struct codec *c, const double *x, double norm, void *data, struct probe *out)
 {
     assert(c->bits > 0);
-    float *turned = data, most = 0;
+    float *turned = data;
     turn(c, x, norm, turned);
-    for (uint32_t i = 0; i < c->width; i++)
-        most = fabsf(turned[i]) > most ? fabsf(turned[i]) : most;
-    float steps = most > 0 ? PROBE_MAX / most : 0;
+    float most = largest_of(turned, c->width), times = most > 0 ? PROBE_MAX / most : 0;
     int8_t *to = data; /* behind what is still to be read */
     int32_t sum = 0, square = 0;
     double product = 0;
-    for (uint32_t i = 0; i < c->width; i++) {
-        int32_t step = (int32_t)(turned[i] * steps + 64.5f) - 64;
-        product += (double)(turned[i] * (float)step);
-        to[i] = (int8_t)step;
-        sum += step;
-        square += step * step;
+    for (const float *y = turned; y < turned + c->width; y += CODEC_GROUP, to += CODEC_GROUP) {
+        int32_t steps[CODEC_GROUP];
+        for (uint32_t i = 0; i < CODEC_GROUP; i++)
+            sum += steps[i] = (int32_t)(y[i] * times + 64.5f) - 64;
+        add_group(y, steps, &product, &square);
+        for (uint32_t i = 0; i < CODEC_GROUP; i++)
+            to[i] = (int8_t)steps[i];
     }
     *out = (struct probe){.data = data,
                           .bias = sum * c->offset,

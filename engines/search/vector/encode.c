@@ -24,8 +24,10 @@ static size_t floats_bytes(const struct vectors *v)
 
 void floats_make(const struct vectors *v, const double *x, float *out)
 {
-    for (uint32_t i = 0; i < v->floats_width; i++)
-        out[i] = i < v->opts.dim ? (float)x[i] : 0;
+    const uint32_t dim = v->opts.dim;
+    EACH_LANE (i, dim, out[i] = (float)x[i])
+        ;
+    memset(out + dim, 0, sizeof *out * (v->floats_width - dim));
 }
 
 static void floats_keep(struct vectors *v, const struct node *node, const double *x, float *floats)

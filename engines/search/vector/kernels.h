@@ -33,7 +33,8 @@ float plain_floats(const float *a, const float *b, uint32_t count, bool apart);
 void plain_rotate(const struct codec *c, float *x);
 void plain_sums(const double *a, const float *b, uint32_t count, bool apart, struct sums *out);
 
-#define PREFETCH_AHEAD 4u /* nodes: as many lines as a core waits for at once */
+#define PREFETCH_AHEAD                                                                             \
+    12u /* Nodes. Each lies on another page, and misses of the TLB overlap too. */
 
 HOT_INLINE void prefetch_node(const struct node *n, uint32_t code_bytes)
 {

@@ -54,6 +54,11 @@ struct beam {
 };
 void beam_begin(struct beam *b, uint32_t want); /* empties it, keeps its memory */
 void beam_push(struct beam *b, float distance, uint32_t node, bool hidden);
+/* False if beam_push() would surely drop it, as it does most. */
+HOT_INLINE bool beam_may_take(const struct beam *b, float distance)
+{
+    return b->found < b->want || near_key(distance, 0) <= b->items[b->count - 1];
+}
 /* The nearest that was not walked, marked so; UINT32_MAX: none. */
 uint32_t beam_next(struct beam *b);
 void beam_free(struct beam *b);

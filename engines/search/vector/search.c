@@ -14,7 +14,7 @@
 #include "shard/base/mem.h"
 
 #define BATCH 64u
-#define MEASURED_AT_ONCE 32u
+#define MEASURED_AT_ONCE VECTOR_PREFETCH_MAX
 #define PENDING_MAX 1024u /* candidates of a scan that wait to be measured */
 #define SPARE 16u /* of the nearest by estimate, so many may be removed while a scan pauses */
 
@@ -342,11 +342,25 @@ static bool batch_is_at_hand(const struct vector_search *s)
     return all;
 }
 
+/* Returns how many of the next candidates will most likely be measured, and prefetches those. */
+static uint32_t prefetch_batch(const struct vector_search *s)
+{
+    uint32_t docs[MEASURED_AT_ONCE], count = 0;
+    /* The bar is known only after the first k. */
+    uint32_t most = isinf(s->bar) && s->plan->k < MEASURED_AT_ONCE ? s->plan->k : MEASURED_AT_ONCE;
+    for (uint32_t i = s->measured; i < s->near.count && count < most; i++) {
+        if (!s->ranged && near_distance(s->near.items[i]) > s->bar) break;
+        docs[count++] = (uint32_t)s->near.items[i];
+    }
+    if (s->q.prefetch != NULL && count > 0) s->q.prefetch(s->q.ctx, docs, count);
+    return count > 0 ? count : 1;
+}
+
 static void measure(struct vector_search *s)
 {
     struct fetched last, next;
     bool has_last = false;
-    for (uint32_t i = 0; i < MEASURED_AT_ONCE && s->measured < s->near.count; i++) {
+    for (uint32_t left = prefetch_batch(s); left > 0 && s->measured < s->near.count; left--) {
         uint64_t key = s->near.items[s->measured++];
         if (!s->ranged && near_distance(key) > s->bar) {
             s->measured = s->near.count;

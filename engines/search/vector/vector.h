@@ -62,6 +62,7 @@ struct vector_hit {
 };
 /* Returns the exact distance between two blobs, or NaN if one is no vector of this kind. */
 float vectors_distance(const struct vectors *v, struct bytes query, struct bytes blob);
+#define VECTOR_PREFETCH_MAX 32u
 struct vector_plan;
 struct vector_query {
     struct bytes blob; /* borrowed for the call */
@@ -76,6 +77,8 @@ struct vector_query {
     vector_source *blob_of; /* for exact distances; may be NULL */
     /* May be NULL. False: blob_of would wait for the disk, so the search pauses and asks again. */
     bool (*is_at_hand)(void *ctx, uint32_t doc);
+    /* May be NULL. It is told of up to VECTOR_PREFETCH_MAX documents that blob_of will be asked for. */
+    void (*prefetch)(void *ctx, const uint32_t *docs, uint32_t count);
     void *ctx;
     struct vector_plan *plan; /* team.h; may be NULL. Borrowed until the end. */
 };

@@ -78,8 +78,9 @@ static void look_at(struct walk *w, const uint32_t *ids, uint32_t count)
         nodes[i] = store_node(&v->store, ids[i]);
     graph_distances(v, &w->probe, nodes, count, distances);
     for (uint32_t i = 0; i < count; i++) {
-        bool hidden = nodes[i]->state != NODE_LINKED || !walk_passes(w, ids[i]);
-        beam_push(&w->beam, distances[i], ids[i], hidden);
+        if (beam_may_take(&w->beam, distances[i]))
+            beam_push(&w->beam, distances[i], ids[i],
+                      nodes[i]->state != NODE_LINKED || !walk_passes(w, ids[i]));
         if (w->within == NULL) continue;
         float slack = graph_slack(v, &w->probe, nodes[i], distances[i], SLACK_LIKELY);
         if (distances[i] - slack > w->radius) continue;
@@ -150,10 +151,25 @@ void walk_strays(struct walk *w)
     if (b.count > 0) look_at(w, b.ids, b.count);
 }
 
+/* The next node of the beam is most likely the next to be walked. */
+static void prefetch_next_links(const struct walk *w)
+{
+    const struct beam *b = &w->beam;
+    for (uint32_t i = b->next; i < b->count && i < b->next + 4; i++) {
+        if (b->items[i] & BEAM_WALKED) continue;
+        const node_link *links =
+            store_links(&w->v->store, store_node(&w->v->store, beam_node(b->items[i])));
+        __builtin_prefetch(links + 8);
+        __builtin_prefetch(links + 24);
+        return;
+    }
+}
+
 bool walk_on(struct walk *w, uint32_t level)
 {
     uint32_t node = beam_next(&w->beam);
     if (node == NO_NODE) return false;
+    prefetch_next_links(w);
     walk_neighbours(w, node, level);
     return true;
 }
