@@ -16,7 +16,9 @@ struct graph_value {
     struct graph_txn *frozen;    /* what a checkpoint or dump is saving */
     struct gslowlog *slowlog;    /* NULL: empty */
     const struct gsaving *saved; /* While a copy is logged: its content, saved already. */
-    bool is_large;               /* It counts in exec_job_large_values. */
+    uint64_t identity;           /* Unique in the process, from its first copy in slices; else 0. */
+    uint64_t commits;
+    bool is_large; /* It counts in exec_job_large_values. */
 };
 /* Returns the graph of the command's first key, or NULL after replying an error. */
 struct graph_value *graph__require(struct exec *x);

@@ -2,7 +2,8 @@
  *
  * The source's shard pins the version that the command has met, and saves it in slices into a list of pieces. The job reads that
  * list, on the destination's shard if it copies. The two sides share nothing else, and whichever ends last frees the list. A copy
- * gets its key in one step, in which the WAL takes the same pieces. */
+ * gets its key in one step, in which the WAL takes the same pieces. That step has both shards. If it finds that the source has changed,
+ * the command drops the copy and does its work at once. */
 #include "engines/graph/job.h"
 #include "engines/workspace/workspace.h"
 #include "shard/base/clock.h"
@@ -41,7 +42,7 @@ struct transfer {
     uint64_t crc;
     struct engine_state *engine; /* These are for a copy. */
     struct graph *copy;
-    int64_t expire_ms;
+    uint64_t identity, commits; /* The source's, when the job began. */
     bool replaces;
 };
 
@@ -181,7 +182,9 @@ static bool read_pieces(struct shared_job *job, uint32_t budget_us)
 
 static void on_all_read(struct shared_job *job)
 {
-    exec_job_wake(&container_of(job, struct transfer, shared)->deferred);
+    struct transfer *t = container_of(job, struct transfer, shared);
+    t->deferred.needs_source = t->copy != NULL;
+    exec_job_wake(&t->deferred);
 }
 
 static void release(struct exec_job *deferred)
@@ -206,9 +209,9 @@ static void reply_dump(struct exec *x, struct transfer *t)
     t->wire = empty;
 }
 
-static struct record *try_make_record(struct transfer *t, struct bytes key)
+static struct record *try_make_record(struct transfer *t, struct bytes key, int64_t expire_ms)
 {
-    struct record *r = engine_record_try_new(&graph_type, key, t->expire_ms);
+    struct record *r = engine_record_try_new(&graph_type, key, expire_ms);
     if (r == NULL) return NULL;
     struct graph_value *v = (struct graph_value *)engine_value_of(r);
     graph_release(v->graph, UINT32_MAX);
@@ -219,21 +222,32 @@ static struct record *try_make_record(struct transfer *t, struct bytes key)
     return r;
 }
 
-static void commit_copy(struct exec *x, struct transfer *t)
+/* True for COPY, and false for GRAPH.COPY. */
+static bool is_generic_copy(const struct exec *x)
 {
-    bool is_generic = (x->spec->traits & TRAIT_DB_OPTION) != 0; /* COPY, not GRAPH.COPY */
+    return (x->spec->traits & TRAIT_DB_OPTION) != 0;
+}
+
+/* COPY takes effect now, so it needs the graph as it is now. GRAPH.COPY may miss writes, but must not bring back a graph that is gone. */
+static bool is_copy_of(const struct exec *x, const struct transfer *t, const struct record *source)
+{
+    if (source == NULL || !record_is_engine(source) || engine_value_of(source)->type != &graph_type)
+        return false;
+    const struct graph_value *v = (const struct graph_value *)engine_value_of(source);
+    return v->identity == t->identity && (v->commits == t->commits || !is_generic_copy(x));
+}
+
+static void commit_copy(struct exec *x, struct transfer *t, int64_t expire_ms)
+{
+    bool is_generic = is_generic_copy(x);
     struct db_key to = exec_key(x, x->argv[2]);
     enum value_type was = exec_peek_type(x, &to);
     if (was != VALUE_NONE && !t->replaces) {
         is_generic ? reply_i64(x->reply, 0) : reply_error(x->reply, ERR_COPY_EXISTS);
         return;
     }
-    if (!exec_job_may_write(x) ||
-        ((x->access & ACCESS_SCOPED) && was == VALUE_NONE &&
-         !workspace_has_room(x->shard, scope_of(to.name), 1, (int64_t)graph_own_bytes(t->copy),
-                             x->reply)))
-        return;
-    struct record *r = try_make_record(t, to.name);
+    exec_build_for(x, to.name);
+    struct record *r = try_make_record(t, to.name, expire_ms);
     if (r == NULL) {
         exec_reply_nomem(x);
         return;
@@ -251,30 +265,55 @@ static void commit_copy(struct exec *x, struct transfer *t)
     is_generic ? reply_i64(x->reply, 1) : reply_ok(x->reply);
 }
 
-static void resume(struct exec *x)
+/* Returns false after replying an error. */
+static bool may_put_copy(struct exec *x, const struct transfer *t)
+{
+    struct db_key to = exec_key(x, x->argv[2]);
+    bool is_new = exec_peek_type(x, &to) == VALUE_NONE;
+    return exec_job_may_write(x) &&
+           (!(x->access & ACCESS_SCOPED) || !is_new ||
+            workspace_has_room(x->shard, scope_of(to.name), 1, (int64_t)graph_own_bytes(t->copy),
+                               x->reply));
+}
+
+/* Returns false, with nothing done, if the copy is outdated. */
+static bool end_copy(struct exec *x, struct transfer *t)
+{
+    if (!may_put_copy(x, t)) return true;
+    struct db_key from = exec_key(x, x->argv[1]);
+    const struct record *source = exec_peek(x, &from);
+    if (!is_copy_of(x, t, source)) return false;
+    commit_copy(x, t, record_expire_ms(source));
+    return true;
+}
+
+static bool resume(struct exec *x)
 {
     struct transfer *t = (struct transfer *)exec_deferred(x);
-    if (shared_job_is_running(&t->shared))
+    if (t->copy != NULL ? !t->deferred.needs_source : shared_job_is_running(&t->shared))
         exec_defer_on(x, &t->deferred, t->copy != NULL ? 2 : 1);
     else if (!exec_claim(x))
-        return;
+        return true;
     else if (t->failed)
         exec_reply_nomem(x);
+    else if (t->copy != NULL)
+        return end_copy(x, t);
     else
-        (t->copy != NULL ? commit_copy : reply_dump)(x, t);
+        reply_dump(x, t);
+    return true;
 }
 
 /* Returns NULL if the command should do its work at once. The job waits on the key at argv[place]. */
 static struct transfer *begin_job(struct exec *x, const struct record *source, uint32_t place)
 {
-    if (!exec_may_defer(x) || !((const struct graph_value *)engine_value_of(source))->is_large)
+    if (!exec_may_defer(x) || exec_deferred(x) != NULL ||
+        !((const struct graph_value *)engine_value_of(source))->is_large)
         return NULL;
     struct transfer *t = mem_alloc(MEM_EXEC, sizeof *t);
     *t = (struct transfer){.deferred = {.release = release, .resume = resume},
                            .shared = {.step = read_pieces, .done = on_all_read},
                            .saving = begin_saving(x, source, place == 1),
-                           .wire.tag = MEM_REPLY,
-                           .expire_ms = record_expire_ms(source)};
+                           .wire.tag = MEM_REPLY};
     t->link = &t->saving->first;
     exec_build_for(x, x->argv[place]);
     t->engine = engine_state_of(x, &graph_engine);
@@ -290,8 +329,13 @@ bool gtransfer_begin_dump(struct exec *x, const struct record *source)
 
 bool gtransfer_begin_copy(struct exec *x, const struct record *source, bool replaces)
 {
+    static _Atomic uint64_t identities;
+    struct graph_value *v = (struct graph_value *)engine_value_of(source);
     struct transfer *t = begin_job(x, source, 2);
     if (t == NULL) return false;
+    if (v->identity == 0) v->identity = ++identities;
+    t->identity = v->identity;
+    t->commits = v->commits;
     t->copy = graph_new();
     t->replaces = replaces;
     return true;

@@ -33,6 +33,7 @@ static void committed(struct engine_value *v, const struct exec *x, const struct
 {
     (void)x;
     (void)key;
+    ((struct graph_value *)v)->commits++;
     count_as_large((struct graph_value *)v, graph_own_bytes(graph_of(v)) >= LARGE_BYTES);
 }
 

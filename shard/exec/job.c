@@ -14,8 +14,7 @@ struct exec_job *exec_deferred(const struct exec *x)
 bool exec_job_resumes(struct exec *x)
 {
     struct exec_job *job = exec_deferred(x);
-    if (job != NULL) job->resume(x);
-    return job != NULL;
+    return job != NULL && job->resume(x);
 }
 
 void exec_defer(struct exec *x, struct exec_job *job)

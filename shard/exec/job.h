@@ -11,8 +11,10 @@
 struct exec_job {
     /* Called for a deferred job when its wait ends, with or without a reply. */
     void (*release)(struct exec_job *job);
-    /* For a command with CMD_SELDOM_JOB: does the command's later runs. */
-    cmd_run *resume;
+    /* For a command with CMD_SELDOM_JOB: does the command's later runs. False: the command must now do its work without the job. */
+    bool (*resume)(struct exec *x);
+    /* Set by a job that waits on argv[2]: its next run is its last, and has the shard of argv[1] too. */
+    bool needs_source;
     struct shard *shard;
     struct db_key key;
     /* shard_keeps_keys() was true in the command's first run, as on a writable replica. */

@@ -4,8 +4,8 @@
  *
  * - A transaction has locked a key that would change. This includes the command that made the
  *   key ready.
- * - The blocked command also changes a key on another shard (BLMOVE), so both shards must be
- *   held.
+ * - The blocked command also changes a key on another shard (BLMOVE), or ends a copy from one,
+ *   so both shards must be held.
  * - The WAL refuses writes.
  *
  * In the first two cases the key is locked (sched_serve()) until it has been served, and so is a
@@ -17,6 +17,7 @@
 #include "shard/exec/block.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/exec_priv.h"
+#include "shard/exec/job.h"
 #include "shard/exec/multishard.h"
 #include "shard/types/list.h"
 
@@ -242,6 +243,29 @@ static enum outcome serve(struct shard *s, struct waiter_part *p, uint32_t place
 
 enum served { SERVED, DRAINED, KEPT, NOT_NOW };
 
+/* Serves a command that uses the keys argv[1] and argv[2]. It has waited on argv[place]. */
+static enum served serve_with_both(struct shard *s, struct wait_key *k, const struct db_key *key,
+                                   struct waiter_part *p, uint32_t place)
+{
+    const struct request *rq = &p->waiter->rq;
+    struct db_key to = db_key(key->db, rq->argv[place == 1 ? 2 : 1]);
+    uint32_t shard = slot_shard(to.slot, s->count);
+    if (shard == s->index) {
+        if (!has_both(s, k, key->hash, s, to.hash)) return KEPT;
+        (void)serve(s, p, place, key);
+        return SERVED;
+    }
+    if (!holds_too(s, shard)) {
+        keep_apart(s, k, key->hash, shard);
+        return KEPT;
+    }
+    struct shard *at = s->serves_cross->shard[shard];
+    if (!may_write(at, rq)) return NOT_NOW;
+    if (!has_both(s, k, key->hash, at, to.hash)) return KEPT;
+    s->on_apart(s, p);
+    return SERVED;
+}
+
 static enum served move(struct shard *s, struct wait_key *k, const struct db_key *key,
                         struct waiter_part *p)
 {
@@ -254,22 +278,7 @@ static enum served move(struct shard *s, struct wait_key *k, const struct db_key
             return SERVED;
         }
     }
-    struct db_key to = db_key(key->db, rq->argv[2]);
-    uint32_t shard = slot_shard(to.slot, s->count);
-    if (shard == s->index) {
-        if (!has_both(s, k, key->hash, s, to.hash)) return KEPT;
-        (void)serve(s, p, 1, key);
-        return SERVED;
-    }
-    if (!holds_too(s, shard)) {
-        keep_apart(s, k, key->hash, shard);
-        return KEPT;
-    }
-    struct shard *at = s->serves_cross->shard[shard];
-    if (!may_write(at, rq)) return NOT_NOW;
-    if (!has_both(s, k, key->hash, at, to.hash)) return KEPT;
-    s->on_apart(s, p);
-    return SERVED;
+    return serve_with_both(s, k, key, p, 1);
 }
 
 static enum served serve_next(struct shard *s, struct wait_key *k, const struct db_key *key,
@@ -284,6 +293,8 @@ static enum served serve_next(struct shard *s, struct wait_key *k, const struct 
     /* A job may be read-only. If it writes, it checks the WAL itself. */
     if (rq->spec->spread != SPREAD_JOB && !may_write(s, rq)) return NOT_NOW;
     if (rq->spec->spread == SPREAD_WAIT_MOVE) return move(s, k, key, p);
+    if (p->waiter->job != NULL && p->waiter->job->needs_source)
+        return serve_with_both(s, k, key, p, place);
     if (unlikely(!sched_is_empty(&s->sched)) && !has_source(s, k, key->hash)) return KEPT;
     enum outcome outcome = serve(s, p, place, key);
     if (outcome == ALL_WAIT && waiters_are_alike(k)) return DRAINED;

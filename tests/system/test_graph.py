@@ -501,6 +501,18 @@ def test_others_are_served_beside_copies_and_dumps(node, c):
         assert c.call("DEBUG", "DIGEST-VALUE", FAR) == c.call("DEBUG", "DIGEST-VALUE", HERE)
         return True
 
+    def outdates(*change):
+        """If the copy does not exist after the change, the command takes effect later, and must see the change."""
+        def action(other, _):
+            is_later = c.pipeline([change, ("EXISTS", to)])[1] == 0
+            other.read_raw()
+            if is_later:
+                assert c.call("DEBUG", "DIGEST-VALUE", to) == c.call("DEBUG", "DIGEST-VALUE", "source")
+                assert c.call("PEXPIRETIME", to) == c.call("PEXPIRETIME", "source")
+            c.call("DEL", to)
+            return is_later
+        return action
+
     def take_the_name(other, _):
         is_first = c.call("SETNX", FAR, "mine")
         assert other.read_raw() == b":%d\r\n" % (1 - is_first)
@@ -509,9 +521,15 @@ def test_others_are_served_beside_copies_and_dumps(node, c):
     def cancel(other, who):
         return c.call("CLIENT", "UNBLOCK", who) and other.read_raw().startswith(b"-UNBLOCKED") and not c.call("EXISTS", FAR)
 
-    for case in [(["DUMP", "source"], write_and_delete), (["GRAPH.COPY", "source", FAR], write_and_delete),
-                 (["COPY", "source", FAR], take_the_name), (["COPY", "source", FAR], cancel)]:
+    for case in [(["DUMP", "source"], write_and_delete), (["COPY", "source", FAR], take_the_name), (["COPY", "source", FAR], cancel)]:
         until(functools.partial(overlaps, *case))
+    for to in (NEAR, FAR):
+        for verb, change in [("COPY", ("GRAPH.QUERY", "source", "CREATE (:New)")), ("COPY", ("SET", "source", "text")),
+                             ("COPY", ("PEXPIREAT", "source", 2**42)), ("COPY", ("DEL", "source")), ("GRAPH.COPY", ("DEL", "source"))]:
+            c.call("DEL", to)
+            until(functools.partial(overlaps, [verb, "source", to], outdates(*change)))
+    until(functools.partial(overlaps, ["COPY", "source", FAR], lambda other, _: [c.call("FLUSHALL"), other.read_raw()]))
+    assert c.call("DBSIZE") == 0
 
 
 def test_a_copy_in_slices_is_logged_and_replicated(tmp_path):
