@@ -3,6 +3,7 @@
 #include "engines/paced/paced.h"
 
 #include <stdatomic.h>
+#include <sys/mman.h>
 
 #include "engines/engines.h"
 #include "engines/paced/fiber.h"
@@ -10,7 +11,9 @@
 #include "shard/base/assert.h"
 #include "shard/base/clock.h"
 
-#define STEPS_AT_ONCE 64u /* between two looks at the clock */
+#define STEPS_AT_ONCE 64u        /* between two looks at the clock */
+#define DISCARD_STEP (64u << 10) /* A multiple of every size of pages. */
+#define DISCARDED_MIN (4u << 20)
 #define COPY_STEP 2048u
 #define COPIED_AT_ONCE (STEPS_AT_ONCE * COPY_STEP)
 
@@ -23,6 +26,14 @@ void pace(void)
         fiber_suspend(p->fiber);
 }
 
+void paced_discard(void *block, size_t bytes)
+{
+    if (running == NULL || bytes < DISCARDED_MIN) return;
+    size_t at = (0 - (uintptr_t)block) % DISCARD_STEP;
+    for (; at + DISCARD_STEP <= bytes; at += DISCARD_STEP, pace())
+        (void)madvise((uint8_t *)block + at, DISCARD_STEP, MADV_DONTNEED);
+}
+
 void *paced_grow(enum mem_tag tag, void *block, size_t old_bytes, size_t new_bytes)
 {
     if (running == NULL || old_bytes < COPIED_AT_ONCE)
@@ -31,6 +42,7 @@ void *paced_grow(enum mem_tag tag, void *block, size_t old_bytes, size_t new_byt
     for (size_t at = 0; at < old_bytes; at += COPY_STEP, pace())
         memcpy(grown + at, (uint8_t *)block + at,
                old_bytes - at < COPY_STEP ? old_bytes - at : COPY_STEP);
+    paced_discard(block, old_bytes);
     mem_free(tag, block, old_bytes);
     return grown;
 }

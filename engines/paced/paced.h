@@ -24,6 +24,8 @@ static inline bool paced_is_running(const struct paced *p)
 }
 /* One small step was done. Outside of paced_run() it does nothing. */
 void pace(void);
+/* Gives the pages of a large block back in steps, which freeing it would do in one. What it holds is lost. */
+void paced_discard(void *block, size_t bytes);
 /* As mem_resize() to a larger size, but it copies a large block in steps. */
 void *paced_grow(enum mem_tag tag, void *block, size_t old_bytes, size_t new_bytes);
 /* Grows a large buffer that way if it lacks so much room. A small one is left to grow by itself. */

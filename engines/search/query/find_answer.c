@@ -434,6 +434,7 @@ static void write_found(void *finding)
     hits_write(&f->hits, f->mode != FIND_KEYS, f->out);
     write_u64(f->out, f->versions.began);
     write_u64(f->out, f->versions.ended);
+    paced_discard(f->hits.v, f->hits.cap * sizeof *f->hits.v);
     if (is_profiled(f->w.asked.argv)) figures_write(&f->figures, f->out);
 }
 

@@ -238,6 +238,7 @@ static void write_long(void *long_reply)
     struct long_reply *l = long_reply;
     struct reply reply = {.out = &l->wire, .proto = l->proto};
     write_found(&(struct call){.reply = &reply}, l->asking, l->fields);
+    paced_discard(l->asking->hits.v, l->asking->hits.cap * sizeof *l->asking->hits.v);
 }
 
 static void send_long(struct call *c, void *long_reply)

@@ -90,7 +90,9 @@ static void take_next_words(struct expansion *x)
 static void gather_some(struct expansion *x)
 {
     if (x->count == 0) take_next_words(x);
-    for (uint32_t i = 0; i < BLOCKS_AT_ONCE && x->count > 0; i++)
+    /* New memory costs page faults, and all windows need theirs at about the same time. */
+    uint64_t bytes = x->found.bytes;
+    for (uint32_t i = 0; i < BLOCKS_AT_ONCE && x->count > 0 && x->found.bytes == bytes; i++)
         if (!gather_block(x, &x->legs[x->count - 1])) x->legs[--x->count].term->pins--;
     if (x->count == 0 && !x->has_more_words) x->stage = GATHERED;
 }
