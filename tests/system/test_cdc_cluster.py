@@ -3,6 +3,7 @@ import collections
 import concurrent.futures
 import json
 import random
+import resource
 import shutil
 import subprocess
 import sys
@@ -229,6 +230,32 @@ def test_a_full_sync_keeps_the_snapshot_that_a_member_holds():
             with concurrent.futures.ThreadPoolExecutor() as pool:
                 list(pool.map(list_slots_until_synced, [holder] * shards))
             in_sync([holder, other])
+        consumer.is_equal_to(cluster)
+
+
+def test_a_member_that_cannot_open_files_keeps_its_hold():
+    """An acknowledgement makes the member move its hold, for which it must open the next file of the WAL."""
+    with start_cluster(1, 0, shards=1, **OPTIONS) as cluster, Consumer(cluster.nodes) as consumer, cluster.nodes[0].client() as c:
+        node = cluster.nodes[0]
+        c.call("CDC.SLOT", "CREATE", "copy", "0", "CLUSTER")
+        consumer.is_equal_to(cluster)
+        checkpoint(node)
+        c.call("RPUSH", "list", "read")
+        consumer.cursor, event = c.call("CDC.READ", "*", consumer.cursor, "FORMAT", "RESP")
+        consumer.apply(*event)
+        c.call("RPUSH", "list", "unread")
+        checkpoint(node)
+        pid = int(info(c, "server")["process_id"])
+        limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+        c.call("CDC.SLOT", "ADVANCE", "copy", consumer.cursor)
+        resource.prlimit(pid, resource.RLIMIT_NOFILE, (0, limits[1]))
+        lag_ms = info(c, "persistence")["cdc_lag_ms"]
+        soon(lambda: info(c, "persistence")["cdc_lag_ms"] != lag_ms)  # It is renewed after each attempt to move the hold.
+        resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
+        checkpoint(node)
+        node.stop()  # Otherwise the last read still has its file open.
+        node.start()
+        cluster.wait_ok()
         consumer.is_equal_to(cluster)
 
 
