@@ -189,12 +189,8 @@ static bool change_constraint(struct gargs *a, struct greply *out)
         return gctx_fail(a->c, "ERR syntax error: expected PROPERTIES");
     constraint.key_count =
         (uint32_t)gargs_integer(a, "the number of properties", 1, GRAPH_CONSTRAINT_KEYS_MAX);
-    for (uint32_t i = 0; i < constraint.key_count; i++) {
+    for (uint32_t i = 0; i < constraint.key_count; i++)
         if (!take_name(a, GRAPH_KEYS, &constraint.keys[i])) return false;
-        for (uint32_t before = 0; create && before < i; before++)
-            if (constraint.keys[before] == constraint.keys[i])
-                return gctx_fail(a->c, "ERR Properties cannot contain duplicates: name each once");
-    }
     reply_status(&out->r,
                  create ? "PENDING" : "OK"); /* FalkorDB's word, though it is in force by then */
     return gargs_end(a) &&

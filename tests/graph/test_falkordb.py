@@ -45,6 +45,7 @@ def test_the_words_of_errors(g):
         "RETURN reverse(2)": "expected List, String, or Null but was Integer",
         "UNWIND [2] AS x RETURN left('a', toString(x))": "expected Integer but was String",
         "MATCH (n:A) RETURN toIntegerList(n.v)": "expected List or Null but was Integer",
+        "RETURN toIntegerList(1)": "^SyntaxError: Type mismatch",
         "MATCH (n) WHERE n.v NOT IN [1] RETURN n": "Invalid usage of 'NOT'",
         "MATCH (n) WHERE 2 RETURN n": "Expected boolean predicate",
         "MATCH (n) SET n.v.part = 2": "has no parts",
@@ -60,5 +61,8 @@ def test_the_words_of_errors(g):
     }.items():
         with pytest.raises(ReplyError, match=words):
             g.rows(statement)
-    with pytest.raises(ReplyError, match="cannot contain duplicates"):
-        g.client.call("GRAPH.CONSTRAINT", "CREATE", "g", "UNIQUE", "NODE", "A", "PROPERTIES", 2, "v", "v")
+
+
+def test_a_constraint_may_name_a_property_twice(g):
+    g.rows("CREATE (:A {v: 1})")
+    assert g.client.call("GRAPH.CONSTRAINT", "CREATE", "g", "MANDATORY", "NODE", "A", "PROPERTIES", 2, "v", "v") == b"PENDING"

@@ -43,8 +43,8 @@ def test_a_number_from_a_parameter_may_have_a_sign(c):
     make(c, "NUMERIC", -7, -2, 0, 2, 7, "inf")
     for query, expected in [("@f:[-$n +$n]", [1, 2, 3]), ("@f:[(-$n (-$m]", [2, 3]), ("@f >= -$m", [4, 5]), ("@f==-$n", [1]), ("@f:[$n -$i]", [3, 4, 5])]:
         assert found(c, query, "PARAMS", 6, "n", 2, "m", -7, "i", "-inf") == expected, query
-    for query, words in [("@f:[1 $w]", "Invalid numeric value (ten) for parameter `w`"), ("@f:[1 $i]", "Bad upper range"), ("@f:[(2]", "Syntax error"),
-                         ("@f:[--$i 3]", "Syntax error"), ("*=>[KNN $w @v $i]", "Invalid numeric value"), ("x=>{$inorder: perhaps}", "Invalid value (perhaps)")]:
+    for query, words in [("@f:[1 $w]", "Invalid numeric value (ten) for parameter `w`"),
+                         ("@f:[--$i 3]", "Syntax error"), ("*=>[KNN $w @v $i]", "Invalid numeric value"), ("x=>{$weight: some}", "Invalid value (some)")]:
         assert words in refusal(c, "FT.SEARCH", "i", query, "PARAMS", 4, "w", "ten", "i", "-inf"), query
 
 
@@ -53,7 +53,7 @@ def test_a_tag_is_made_of_words_quoted_texts_and_parameters(c):
     for query, expected in [("{$a $b}", [0]), ("{dark $b | -40}", [0, 1]), ('{"dark" blue}', [0]), ('{"a:b"*}', [2]), ('{*"b-c"}', [2]),
                             ('{ *":"* }', [2, 3]), (r'{"C:\temp"}', [3]), (r'{"C:\\temp"}', [3]), ("{O'Neil}", [4]), (r'{"say \"hi\""}', [5])]:
         assert found(c, "@f:" + query, "PARAMS", 4, "a", "dark", "b", "blue") == expected, query
-    for query in ["{a-b}", "{*w'a?'}", '{"a"b}', "{}", "{*}", "{a* b}"]:
+    for query in ["{a-b}", '{"a"b}', "{}", "{*}", "{a* b}"]:
         assert "Syntax error" in refusal(c, "FT.SEARCH", "i", "@f:" + query), query
 
 
@@ -62,22 +62,28 @@ def test_control_characters_and_idle_backslashes_separate_words(c):
     assert (found(c, "red\x01moon"), found(c, r"red\moon")) == ([0], [0, 1])
 
 
-def test_a_condition_that_the_index_cannot_test_is_refused(c):
-    c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT", "g", "TAG", "e", "TEXT", "INDEXEMPTY", "PHONETIC", "dm:en")
-    c.call("HSET", 1, "t", "", "g", "", "e", "")
-    for query in ['@t:""', "@t:''", '@g:{""}', "@g:{x | ''}"]:
-        assert "INDEXEMPTY" in refusal(c, "FT.SEARCH", "i", query), query
-    assert found(c, "@e:''") == found(c, '@t|e:""') == [1]
-    assert "phonetics" in refusal(c, "FT.AGGREGATE", "i", "@t:jon=>{$phonetic: true}")
-    assert found(c, "jon=>{$phonetic: true}") == found(c, "@t:jon=>{$phonetic: false}") == []
+def test_queries_that_redisearch_refuses_keep_their_released_answers(c):
+    c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT", "g", "TAG", "n", "NUMERIC", "e", "TEXT", "INDEXEMPTY")
+    c.pipeline([("HSET", 0, "t", "red moon", "g", "crow's", "n", 2), ("HSET", 1, "t", "", "g", "", "n", 1, "e", "")])
+    for query, expected in [('moon @t:""', [0]), ("@t:(moon '')", [0]), ("@t:$empty", []), ('@g:{crow* | ""}', [0]), ("@e:''", [1]), ("@g:{*w's}", [0]),
+                            ("moon=>{$phonetic: true}", [0]), ("(moon red)=>{$inorder: no}", [0]), ("@n:[(2]", []), ("@n:[$far 3]", [])]:
+        assert found(c, query, "PARAMS", 4, "empty", "", "far", "inf") == expected, query
+    assert found(c, "*", "FILTER", "n", "inf", 3) == []
+    assert c.call("FT.SPELLCHECK", "i", "mon", "TERMS", "EXCLUDE", "none") == [[b"TERM", b"mon", [[b"0.5", b"moon"]]]]
 
 
-def test_options_that_contradict_each_other_are_refused(c):
+def test_options_that_are_given_twice_keep_their_released_answers(c):
+    make(c, "NUMERIC", 5, 6)
+    assert c.call("FT.SEARCH", "i", "*", "NOCONTENT", "SORTBY", "f", "SORTBY", "f", "DESC") == [2, b"1", b"0"]
+    assert found(c, "@f:[$a $a]", "PARAMS", 4, "a", 5, "a", 6) == found(c, "@f:[$a $a]", "PARAMS", 2, "a", 6, "PARAMS", 2, "a", 5) == [0]
+    assert column(c, "SORTBY 1 @f APPLY -@f AS g SORTBY 1 @g") == [b"6", b"5"]
+    assert sorted(column(c, "GROUPBY 2 @f @f REDUCE COUNT 0 REDUCE COUNT 0")) == [b"5", b"6"]
+    assert c.call("FT.SEARCH", "i", "@f:[5 5]", "RETURN", 5, "f", "f", "f", "AS", "as")[2] == [b"f", b"5", b"f", b"5", b"as", b"5"]
+
+
+def test_wrong_options_are_refused_in_redisearchs_words(c):
     make(c, "NUMERIC", 1)
-    for line, words in [("FT.SEARCH i * SORTBY f SORTBY g", "Multiple SORTBY"), ("FT.AGGREGATE i * SORTBY 1 @f SORTBY 1 @f", "Multiple SORTBY"),
-                        ("FT.SEARCH i * PARAMS 4 a 1 a 2", "Duplicate parameter `a`"), ("FT.AGGREGATE i * PARAMS 2 a 1 PARAMS 2 b 2", "Multiple PARAMS"),
-                        ("FT.AGGREGATE i * GROUPBY 1 @f REDUCE COUNT 0 AS f", "`f` specified more than once"), ("FT.SEARCH i * FILTER f (inf 3", "Bad lower range: inf"),
-                        ("FT.SEARCH i * GEOFILTER p 1 north 3 km", "<lat>"), ("FT.SEARCH i * RETURN 3 f AS as", "cannot be `AS`"),
+    for line, words in [("FT.SEARCH i * FILTER f (low 3", "Bad lower range: low"), ("FT.SEARCH i * GEOFILTER p 1 north 3 km", "<lat>"),
                         ("FT.AGGREGATE i * APPLY timefmt(@f,1)", "the format is a text"), ("FT.CREATE j SCORE 2 SCHEMA f TEXT", "Invalid score"),
                         ("FT.CREATE j SCHEMA v VECTOR HNSW 4 M 8", "Expected 4 parameters but got 2")]:
         assert words in refused(c, line), line
@@ -112,12 +118,11 @@ def test_a_descending_order_is_the_ascending_one_reversed(c):
     assert pages == down == up[::-1]
 
 
-def test_the_field_of_sortby_comes_first_under_its_name_in_the_schema(c):
+def test_sortby_leaves_the_fields_of_a_hash_as_they_are(c):
     c.call("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC", "t", "AS", "title", "TEXT", "SORTABLE")
     c.call("HSET", 1, "t", "Moon", "n", 2)
-    assert c.call("FT.SEARCH", "i", "*", "SORTBY", "n")[2] == [b"n", b"2", b"t", b"Moon"]
-    assert c.call("FT.SEARCH", "i", "*", "SORTBY", "title")[2] == [b"title", b"moon", b"t", b"Moon", b"n", b"2"]
-    assert c.call("FT.SEARCH", "i", "*", "RETURN", 3, "n", "t", "n")[2] == [b"n", b"2", b"t", b"Moon"]
+    for field in ("n", "title"):
+        assert c.call("FT.SEARCH", "i", "*", "SORTBY", field)[2] == [b"t", b"Moon", b"n", b"2"]
 
 
 def test_functions_of_rows(c):
@@ -131,10 +136,10 @@ def test_functions_of_rows(c):
     assert set(column(c, "APPLY split(@f) AS p GROUPBY 1 @p", "p")) == {b"running moons run", b"a moon", None}
 
 
-def test_a_cursor_ends_with_the_first_page_that_is_not_full(c):
+def test_a_cursor_ends_with_its_last_row(c):
     make(c, "NUMERIC", *range(4))
     page, cursor = c.call("FT.AGGREGATE", "i", "*", "WITHCURSOR", "COUNT", 4)
-    assert len(page) == 5 and c.call("FT.CURSOR", "READ", "i", cursor) == [[0], 0]
+    assert (len(page), cursor) == (5, 0)
     cursor = c.call("FT.AGGREGATE", "i", "*", "WITHCURSOR", "COUNT", 1)[1]
     c.call("FT.DROPINDEX", "i")
     assert "dropped while the cursor was idle" in refusal(c, "FT.CURSOR", "READ", "i", cursor)
@@ -172,7 +177,6 @@ def test_a_spell_check_keeps_to_the_fields_and_dictionaries_that_it_names(c):
     assert c.call("FT.SPELLCHECK", "i", "@u:mood") == [[b"TERM", b"mood", [[b"0.875", b"moon"]]]]
     assert c.call("FT.SPELLCHECK", "i", "moot", "TERMS", "INCLUDE", "d", "FULLSCOREINFO") == [
         8, [b"TERM", b"moot", [[b"7", b"moon"], [b"1", b"mood"], [b"0", b"MOOR"]]]]
-    assert "Dict does not exist: e" in refused(c, "FT.SPELLCHECK i moot TERMS EXCLUDE e")
     assert "DIALECT requires" in refused(c, "FT.SPELLCHECK i moot DIALECT 9")
 
 

@@ -175,8 +175,8 @@ def test_steps_behind_a_fusion(c):
         {"kind": "a", "sum": "192"}, {"kind": "b", "sum": "92"}]
     assert sorted(row["p"] for row in rows(hybrid("LOAD", 3, "@price", "AS", "p", "FILTER", "@p < 50")[3])) == ["1", "10"]
     cursors = pairs_of(hybrid("WITHCURSOR", "COUNT", 2))
-    pages = [rows(c.call("FT.CURSOR", "READ", "i", cursors[leg])[0][1:]) for leg in ("SEARCH", "SEARCH", "VSIM", "VSIM")]
-    assert [len(page) for page in pages] == [2, 1, 2, 0] and {row["__key"] for row in pages[0] + pages[1]} == {"d0", "d1", "d2"}
+    pages = [rows(c.call("FT.CURSOR", "READ", "i", cursors[leg])[0][1:]) for leg in ("SEARCH", "SEARCH", "VSIM")]
+    assert [len(page) for page in pages] == [2, 1, 2] and {row["__key"] for row in pages[0] + pages[1]} == {"d0", "d1", "d2"}
     assert [(row["__key"], float(row["__score"])) for row in pages[2]] == [("d11", 1 / 82), ("d10", 1 / 101)]
     assert c.call("FT.AGGREGATE", "i", "*=>[KNN 1 @v $q AS far]", "PARAMS", 2, "q", struct.pack("<f", 3))[1] == [b"far", b"9"]
 

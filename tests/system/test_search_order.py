@@ -199,8 +199,7 @@ def test_a_long_reply_is_the_same_as_its_short_pages(c):
     first, cursor = c.call(*query, "WITHCURSOR", "COUNT", 1250)
     c.call("HSET", "d2000", "status", "OPEN")
     rest, cursor = c.call("FT.CURSOR", "READ", "i", cursor)
-    assert [row[:4] for row in first[1:] + rest[1:]] == [row[:4] for row in pages]
-    assert c.call("FT.CURSOR", "READ", "i", cursor) == [[0], 0]
+    assert ([row[:4] for row in first[1:] + rest[1:]], cursor) == ([row[:4] for row in pages], 0)
 
 
 def test_a_request_that_must_wait_is_not_dropped_after_an_exec_that_waited_for_its_query():

@@ -103,8 +103,6 @@ GFUNCTION(fn_to_boolean)
 static bool convert_each(struct gctx *c, struct gvalue list, typeof(fn_to_string) *convert,
                          struct gvalue *out)
 {
-    if (list.type != GV_LIST && !(list.type == GV_VECTOR && convert == fn_to_float))
-        return gv__mismatch(c, "converting a list", T_LIST | GV_BIT(GV_NULL), list);
     struct gvalue *items = gv__alloc(c, list.len, sizeof *items);
     if (items == NULL) return false;
     for (uint32_t i = 0; i < list.len; i++) {
@@ -149,10 +147,10 @@ const struct gfunction gv__convert_functions[] = {
     {"toIntegerOrNull", 1, 1, {0}, T_INT, .run = fn_to_integer},
     {"toFloatOrNull", 1, 1, {0}, T_FLOAT, .run = fn_to_float},
     {"toBooleanOrNull", 1, 1, {0}, T_BOOL, .run = fn_to_boolean},
-    {"toStringList", 1, 1, {0}, T_LIST, .run = fn_to_string_list},
-    {"toIntegerList", 1, 1, {0}, T_LIST, .run = fn_to_integer_list},
-    {"toFloatList", 1, 1, {0}, T_LIST, .run = fn_to_float_list},
-    {"toBooleanList", 1, 1, {0}, T_LIST, .run = fn_to_boolean_list},
+    {"toStringList", 1, 1, {T_LIST}, T_LIST, .run = fn_to_string_list},
+    {"toIntegerList", 1, 1, {T_LIST}, T_LIST, .run = fn_to_integer_list},
+    {"toFloatList", 1, 1, {T_LIST | T_VECTOR}, T_LIST, .run = fn_to_float_list},
+    {"toBooleanList", 1, 1, {T_LIST}, T_LIST, .run = fn_to_boolean_list},
     {"typeOf", 1, 1, {0}, T_STRING, .takes_null = true, .run = fn_type_of},
     {0},
 };

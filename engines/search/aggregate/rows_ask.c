@@ -30,8 +30,6 @@ struct result {
     struct buf why;
     struct fused *fused; /* NULL: it is FT.AGGREGATE */
     uint32_t page;       /* rows of the reply that is being made */
-    bool
-        goes_on; /* That reply has a cursor: rows are left, or the page is full, as in RediSearch. */
     struct bytes counts; /* of the query's words */
     bool reads_at_match; /* The shards make whole rows. */
     bool is_outdated;    /* A document that the hybrid query found has changed since. */
@@ -204,21 +202,19 @@ static void reply_whole_row(struct reply *r, const struct aggregate *a, const st
 static void reply_rows(struct reply *r, const struct result *s, struct value *const *rows,
                        uint32_t count)
 {
-    /* The empty page that ends a cursor counts nothing. */
-    int64_t total = s->id != 0 && s->at == s->rows.count ? 0 : (int64_t)s->total;
     if (r->proto == 3) {
         reply_map(r, 5);
         reply_status(r, "attributes");
         reply_array(r, 0);
         reply_status(r, "total_results");
-        reply_i64(r, total);
+        reply_i64(r, (int64_t)s->total);
         reply_status(r, "format");
         reply_status(r, "STRING");
         reply_status(r, "results");
         reply_array(r, count);
     } else {
         reply_array(r, 1 + (int64_t)count * (s->a.find.with_sort_keys + !s->a.find.no_content));
-        reply_i64(r, total);
+        reply_i64(r, (int64_t)s->total);
     }
     for (uint32_t i = 0; i < count; i++, pace())
         reply_whole_row(r, &s->a, rows[i]);
@@ -287,7 +283,7 @@ static void end_page(struct call *c, struct page *p)
     bool too_large = c->reply->too_large;
     struct result *s = p->result;
     s->at += s->page;
-    bool stays = s->goes_on && !too_large;
+    bool stays = s->a.with_cursor && s->at < s->rows.count && !too_large;
     if (too_large)
         reply_refuse_large(c->reply);
     else if (s->a.with_cursor)
@@ -572,8 +568,7 @@ static void reply_some(struct call *c, struct result *s, uint32_t count)
 {
     uint32_t left = s->rows.count - s->at, keys = 0;
     s->page = s->a.with_cursor && count < left ? count : left;
-    s->goes_on = s->a.with_cursor && (s->page < left || (s->page == count && count > 0));
-    if (s->id == 0 && s->goes_on && !may_keep(c, s)) return;
+    if (s->id == 0 && s->page < left && !may_keep(c, s)) return;
     for (uint32_t i = 0; s->a.loads_late && i < s->page; i++)
         keys += late_key(s, s->rows.v[s->at + i]).data != NULL;
     if (keys > 0) {

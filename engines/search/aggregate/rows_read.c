@@ -11,8 +11,8 @@ struct parser {
     struct columns *columns; /* as they are at the step that is read */
     struct step **last;
     struct step *sort; /* the last one, if no LIMIT and no GROUPBY has followed */
-    struct step **
-        limit; /* The link to a LIMIT that no SORTBY or GROUPBY stands behind, nor a SORTBY before. */
+    /* The link to the last LIMIT, unless a SORTBY stands before it or a SORTBY or GROUPBY behind. */
+    struct step **limit;
 };
 
 static bool refuse(struct parser *p, const char *text)
@@ -208,9 +208,6 @@ static void move_limit_behind(struct parser *p, struct step *sort)
 static bool read_sort(struct parser *p, struct args *a)
 {
     struct args keys;
-    if (p->sort != NULL && !p->sort->has_max)
-        return refuse(
-            p, "Multiple SORTBY steps are not allowed. Sort multiple fields in a single step");
     if (!args_list(a, &keys) || keys.count == 0)
         return refuse(p, "Bad arguments for SORTBY: Expected an argument");
     struct step *s = add_step(p, STEP_SORT);
@@ -341,17 +338,6 @@ static bool read_reducer(struct parser *p, struct args *a, struct reducer *r, st
     return !args_word(a, "AS") || args_take(a, name) || refuse(p, "AS needs argument");
 }
 
-static bool add_new_column(struct parser *p, struct bytes name)
-{
-    bool is_new = find_column(p->columns, name) == UINT32_MAX;
-    if (is_new)
-        (void)add_column(p, name);
-    else
-        buf_addf(p->why, "Property `%.*s` specified more than once", (int)name.len,
-                 (const char *)name.data);
-    return is_new;
-}
-
 static bool read_group(struct parser *p, struct args *a)
 {
     struct args by;
@@ -374,10 +360,10 @@ static bool read_group(struct parser *p, struct args *a)
     s->reducers_count = count;
     const struct columns *from = p->columns;
     p->columns = s->columns = new_columns(p->arena);
-    for (uint32_t i = 0; i < s->keys_count + count; i++)
-        if (!add_new_column(p, i < s->keys_count ? from->v[s->keys[i].column].name
-                                                 : names[i - s->keys_count]))
-            return false;
+    for (uint32_t i = 0; i < s->keys_count; i++)
+        (void)add_column(p, from->v[s->keys[i].column].name);
+    for (uint32_t i = 0; i < count; i++)
+        (void)add_column(p, names[i]);
     return true;
 }
 

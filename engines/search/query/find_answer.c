@@ -116,7 +116,6 @@ struct showing {
     struct work *work;
     const struct definition *def; /* These two are valid for one slice. */
     struct highlighter *words;
-    struct bytes first; /* The name of the field that was written before the others, or no data. */
     struct buf shown, fields;
 };
 
@@ -161,38 +160,21 @@ static void write_any(void *showing, struct bytes name, struct bytes value)
     if (w->def != NULL && w->def->language_field.data != NULL &&
         bytes_equal(name, w->def->language_field))
         return;
-    if (w->first.data != NULL && bytes_equal(name, w->first)) return;
     write_bytes(&w->fields, name);
     write_value(w, name, value, &w->fields);
 }
 
-/* The field that the hits are sorted by comes first, under its name in the schema. If the hash has
- * it under another, this copy is the text as it was compared. */
-static void write_sorted_by(struct showing *w, const struct field *by, const struct record *r)
-{
-    struct bytes value, all = document_field(by, r, &w->work->arena);
-    struct buf folded = {.tag = MEM_EXEC};
-    if (by->kind == FIELD_VECTOR || !document_next(by, &all, &value)) return;
-    if (!bytes_equal(by->name, by->path) && by->sortable && !by->keeps_case && value.len > 0) {
-        text_fold_case(value, &folded);
-        value = buf_bytes(&folded);
-    }
-    /* A field that the hash has under that name is not displaced. */
-    if (w->def->on_json || bytes_equal(by->name, by->path) ||
-        document_show(NULL, r, by->name, 2, &w->work->arena).data == NULL) {
-        write_any(w, by->name, value);
-        if (!w->def->on_json) w->first = by->name;
-    }
-    buf_free(&folded);
-}
-
+/* A JSON document comes as one field, so what it was sorted by stands before it. */
 static void write_all(struct showing *w, const struct record *r)
 {
     const struct find *find = &w->work->find;
-    const struct field *by =
-        w->def != NULL && find->sort_by.len > 0 ? definition_field(w->def, find->sort_by) : NULL;
-    w->first = bytes_view(NULL, 0);
-    if (by != NULL) write_sorted_by(w, by, r);
+    const struct field *by = w->def != NULL && w->def->on_json && find->sort_by.len > 0
+                                 ? definition_field(w->def, find->sort_by)
+                                 : NULL;
+    struct bytes first,
+        all = by != NULL ? document_field(by, r, &w->work->arena) : bytes_view(NULL, 0);
+    if (by != NULL && by->kind != FIELD_VECTOR && document_next(by, &all, &first))
+        write_any(w, by->name, first);
     document_show_all(r, find->dialect, write_any, w);
 }
 

@@ -4,7 +4,6 @@
 
 #include <inttypes.h>
 #include <math.h>
-#include <stdlib.h>
 
 static bool refuse(struct buf *why, const char *text)
 {
@@ -58,9 +57,7 @@ static bool read_filter(struct find *f, struct args *a, struct arena *arena, str
     struct bytes from = a->v[a->at++], to = a->v[a->at++];
     struct range *r = &n->range;
     return (read_bound(&from, &r->min, &r->above_min) || refuse_bound(why, "lower", from)) &&
-           (read_bound(&to, &r->max, &r->below_max) || refuse_bound(why, "upper", to)) &&
-           (!range_is_swapped(r) ||
-            (isinf(r->min) ? refuse_bound(why, "lower", from) : refuse_bound(why, "upper", to)));
+           (read_bound(&to, &r->max, &r->below_max) || refuse_bound(why, "upper", to));
 }
 
 static bool read_geofilter(struct find *f, struct args *a, struct arena *arena, struct buf *why)
@@ -126,9 +123,6 @@ bool find_read_limit(struct args *a, uint32_t *offset, uint32_t *count, struct b
 
 static bool read_sort(struct find *f, struct args *a, struct buf *why)
 {
-    if (f->sort_by.len > 0)
-        return refuse(
-            why, "Multiple SORTBY steps are not allowed: FT.AGGREGATE sorts by several fields");
     if (!args_field(a, &f->sort_by)) return refuse(why, "Bad SORTBY arguments");
     f->descending = args_word(a, "DESC");
     if (!f->descending) (void)args_word(a, "ASC");
@@ -148,53 +142,6 @@ static bool read_keys(struct find *f, struct args *a, struct arena *arena, struc
     if (!read_list(a, &keys, why, "INKEYS")) return false;
     add_filter(f, arena, NODE_KEYS)->fields = keys;
     return true;
-}
-
-static bool read_return(struct find *f, struct args *a, struct buf *why)
-{
-    f->has_return = true;
-    if (!read_list(a, &f->returns, why, "RETURN")) return false;
-    struct args returns = f->returns;
-    for (struct shown s; find_next_shown(&returns, &s);)
-        if (s.as.data != s.name.data && bytes_is(s.as, "AS"))
-            return refuse(why, "Alias for RETURN cannot be `AS`");
-    return true;
-}
-
-static int by_name(const void *a, const void *b)
-{
-    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
-}
-
-static bool check_params(struct args params, struct buf *why)
-{
-    uint32_t count = params.count / 2;
-    struct bytes few[16],
-        *names = count <= COUNT_OF(few) ? few : mem_alloc(MEM_EXEC, count * sizeof *names);
-    for (uint32_t i = 0; i < count; i++)
-        names[i] = params.v[2 * i];
-    if (count > 1) qsort(names, count, sizeof *names, by_name);
-    for (uint32_t i = 1; i < count && why->len == 0; i++)
-        if (bytes_equal(names[i], names[i - 1]))
-            buf_addf(why, "Duplicate parameter `%.*s`", (int)names[i].len,
-                     (const char *)names[i].data);
-    if (names != few) mem_free(MEM_EXEC, names, count * sizeof *names);
-    return why->len == 0;
-}
-
-/* FT.AGGREGATE reads the same list twice, and a command that writes its own query adds a longer one. */
-static bool read_params(struct find *f, struct args *a, struct buf *why)
-{
-    struct args was = f->params;
-    if (!read_list(a, &f->params, why, "PARAMS")) return false;
-    if (f->params.count % 2 != 0)
-        return refuse(why, "Parameters must be specified in PARAM VALUE pairs");
-    if (f->params.v == was.v || (f->params.count > 0 && bytes_is(f->params.v[0], OWN_PARAM)))
-        return true;
-    return was.count == 0
-               ? check_params(f->params, why)
-               : refuse(why,
-                        "Multiple PARAMS are not allowed. Parameters can be defined only once");
 }
 
 /* Without effect on what is found; accepted because clients send them. */
@@ -236,7 +183,10 @@ bool find_read_common(struct find *f, struct args *a, struct buf *why, bool *too
     if (args_word(a, "LANGUAGE"))
         return (args_take(a, &f->language) && text_knows_language(f->language)) ||
                refuse(why, "No such language");
-    if (args_word(a, "PARAMS")) return read_params(f, a, why);
+    if (args_word(a, "PARAMS"))
+        return read_list(a, &f->params, why, "PARAMS") &&
+               (f->params.count % 2 == 0 ||
+                refuse(why, "Parameters must be specified in PARAM VALUE pairs"));
     if (args_word(a, "DIALECT"))
         return (args_u32(a, 4, &f->dialect) && f->dialect > 0) ||
                refuse(why, !args_left(a) && f->dialect == 0 && bytes_is(a->v[a->at - 1], "DIALECT")
@@ -295,7 +245,10 @@ bool find_read_option(struct find *f, struct args *a, struct arena *arena, struc
     if (args_word(a, "SCORER")) return read_scorer(f, a, true, why);
     if (args_word(a, "INKEYS")) return read_keys(f, a, arena, why);
     if (args_word(a, "INFIELDS")) return read_list(a, &f->fields, why, "INFIELDS");
-    if (args_word(a, "RETURN")) return read_return(f, a, why);
+    if (args_word(a, "RETURN")) {
+        f->has_return = true;
+        return read_list(a, &f->returns, why, "RETURN");
+    }
     if (args_word(a, "SPARSE")) { /* hybrid_args.c reads it */
         if (a->count - a->at < 2) return refuse(why, "SPARSE needs @field and a vector");
         a->at += 2;

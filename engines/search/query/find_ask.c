@@ -6,8 +6,6 @@
 #include "engines/search/query/hybrid.h"
 #include "shard/base/limits.h"
 
-#define REPEATS_SEEN_IN 32u /* The arguments of RETURN among which a repeated field is noticed. */
-
 void asking_free(struct asking *a)
 {
     if (a->hybrid != NULL) hybrid_free(a->hybrid);
@@ -90,16 +88,6 @@ static void reply_payload(struct reply *r, struct bytes fields)
         reply_null(r);
 }
 
-/* True if RETURN has named the same field under the same name before `s`, which it has just given. */
-static bool is_repeated(const struct args *returns, const struct shown *s)
-{
-    struct args before = {.v = returns->v, .count = returns->at};
-    for (struct shown other;
-         before.count <= REPEATS_SEEN_IN && find_next_shown(&before, &other) && args_left(&before);)
-        if (bytes_equal(other.as, s->as) && bytes_equal(other.name, s->name)) return true;
-    return false;
-}
-
 void asking_reply_fields(struct reply *r, const struct asking *a, const struct hit *one,
                          struct bytes fields)
 {
@@ -118,7 +106,6 @@ void asking_reply_fields(struct reply *r, const struct asking *a, const struct h
     for (struct reader in = {fields.data, fields.data + fields.len}; in.at < in.end;) {
         struct bytes name = read_bytes(&in), value = read_bytes(&in);
         bool returned = find_next_shown(&returns, &s);
-        if (returned && is_repeated(&returns, &s)) continue;
         if (returned && a->shows_scores && yield_of(a, s.as, &at)) continue; /* it stands above */
         if (returned && yield_of(a, s.name, &at))
             add_yield(r, s.as, one->yields[at], &pairs);

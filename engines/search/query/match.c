@@ -10,7 +10,6 @@
 #include "engines/search/index/several.h"
 #include "engines/search/query/figures.h"
 #include "engines/search/query/find.h"
-#include "engines/search/query/fit.h"
 #include "engines/search/query/plan.h"
 #include "engines/search/query/prune.h"
 #include "engines/search/query/word_counts.h"
@@ -1085,8 +1084,7 @@ bool match_open(struct engine_host *host, struct index *ix, struct query *q, str
     ix->readings = &m->reading;
     read_counts(m, counts);
     if (q->plan != NULL) (void)plan_number_nears(q->root, 0);
-    if (!query_fits(ix->def, q->root, why) || !open_node(m, q->root, why) ||
-        !open_nearest(m, why)) {
+    if (!open_node(m, q->root, why) || !open_nearest(m, why)) {
         match_close(m);
         return false;
     }

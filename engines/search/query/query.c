@@ -444,13 +444,12 @@ static bool read_quoted_piece(struct parser *p, struct buf *tag)
     return true;
 }
 
-static bool read_piece(struct parser *p, struct node *n, struct buf *tag)
+static bool read_piece(struct parser *p, struct buf *tag)
 {
     struct bytes value;
     if (peek(p) == '"' || (is_empty_quotes(p) && tag->len == 0)) return read_quoted_piece(p, tag);
     if (peek(p) != '$') return read_bare_piece(p, tag);
     p->at++;
-    n->has_param = true;
     if (!read_param(p, &value)) return false;
     buf_add_bytes(tag, value);
     return true;
@@ -462,7 +461,7 @@ static bool read_pieces(struct parser *p, struct node *n)
     struct buf tag = {.tag = MEM_EXEC};
     bool ok = !ends_tag(p) || syntax(p) != NULL;
     while (ok && !ends_tag(p)) {
-        ok = read_piece(p, n, &tag);
+        ok = read_piece(p, &tag);
         size_t from = p->at;
         skip_space(p);
         if (!ok || ends_tag(p)) break;
@@ -487,8 +486,6 @@ static struct node *read_tag(struct parser *p, struct args fields)
         return read_wildcard(p, &n->text) ? n : NULL;
     }
     bool open = take(p, '*');
-    if (open && (next_is(p, "w'") || next_is(p, "\\w'")))
-        return syntax(p); /* It has its own stars. */
     if (!read_pieces(p, n)) return NULL;
     bool closes = take(p, '*');
     n->how = open && closes ? TAGS_INFIX : open ? TAGS_SUFFIX : closes ? TAGS_PREFIX : TAGS_EXACT;
@@ -591,20 +588,16 @@ static struct node *read_range(struct parser *p, struct args fields)
         n->kind = NODE_SHAPE;
         return read_token(p, &n->text) && take(p, ']') ? n : syntax(p);
     }
-    size_t from = p->at;
     if (!read_bound(p, &n->range.min, &n->range.above_min)) return NULL;
     p->at += is_dots(p) ? 2 : 0;
     (void)take(p, ',');
     if (take(p, ']')) {
         n->range.max = n->range.min;
-        return n->range.above_min ? syntax(p) : n;
+        return n;
     }
     if (!read_bound(p, &n->range.max, &n->range.below_max)) return NULL;
     (void)take(p, ',');
-    if (!take(p, ']')) return read_place_rest(p, n);
-    bool has_param = memchr(p->data + from, '$', p->at - from) != NULL;
-    if (!has_param || !range_is_swapped(&n->range)) return n;
-    return refuse(p, isinf(n->range.min) ? "Bad lower range: inf" : "Bad upper range: -inf");
+    return take(p, ']') ? n : read_place_rest(p, n);
 }
 
 /* @field == number, and the like. */
@@ -682,7 +675,6 @@ static bool is_hint(struct bytes name)
 static void set_sound(struct node *n, bool on)
 {
     n->term.no_sound = !on;
-    n->needs_sound = on;
     for (n = n->kids; n != NULL; n = n->next)
         set_sound(n, on);
 }
@@ -692,7 +684,6 @@ static bool set_attribute(struct parser *p, struct node *n, struct bytes name, s
     double number = 0;
     bool ok = num_parse_double(value, &number);
     bool is_true = bytes_is(value, "true") || bytes_is(value, "1");
-    bool is_bool = is_true || bytes_is(value, "false") || bytes_is(value, "0");
     if (bytes_is(name, "weight")) {
         ok = ok && number >= 0;
         n->weight = number;
@@ -701,7 +692,7 @@ static bool set_attribute(struct parser *p, struct node *n, struct bytes name, s
         n->slop = ok ? (int32_t)number : 0;
     } else if (bytes_is(name, "inorder")) {
         n->in_order = is_true;
-        ok = n->has_slop = is_bool;
+        ok = n->has_slop = true;
     } else if (bytes_is(name, "yield_distance_as")) {
         n->score_as = value;
         return true;
@@ -709,8 +700,8 @@ static bool set_attribute(struct parser *p, struct node *n, struct bytes name, s
         ok = ok && number >= 0;
         n->epsilon = number;
     } else if (bytes_is(name, "phonetic")) {
-        ok = is_bool;
         set_sound(n, is_true);
+        return true;
     } else if (is_ef(name)) {
         ok = ok && number >= 1 && number <= UINT16_MAX;
         n->ef = ok ? (uint32_t)number : 0;

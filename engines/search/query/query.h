@@ -50,10 +50,8 @@ struct node {
     uint32_t ef;  /* of the attributes behind KNN */
     int32_t slop; /* of the words of an AND; -1: any */
     bool has_slop, in_order;
-    bool has_param;   /* TAG: a parameter gave some of its text. */
-    bool needs_sound; /* It has $phonetic: true. */
-    uint32_t yield;   /* score_as is the yield-th name of a distance, from 1 on */
-    uint32_t number;  /* WORD, NEAR: which one of its kind it is, from 0 on */
+    uint32_t yield;  /* score_as is the yield-th name of a distance, from 1 on */
+    uint32_t number; /* WORD, NEAR: which one of its kind it is, from 0 on */
     /* The remaining fields belong to match.c, which runs the query. */
     struct part *part;
     bool is_prepared;
@@ -91,11 +89,6 @@ enum query_syntax {
  * reply says it. */
 MUST_CHECK bool query_read(struct query *q, struct bytes text, enum query_syntax syntax,
                            struct args params, struct arena *arena, struct buf *why);
-/* True if an infinite bound stands on the wrong side, so that the range can match nothing. */
-static inline bool range_is_swapped(const struct range *r)
-{
-    return r->min > r->max && (isinf(r->min) || isinf(r->max));
-}
 /* Looks up a unit of distance, and gives its length in meters. */
 MUST_CHECK bool query_unit(struct bytes name, double *meters);
 

@@ -255,15 +255,6 @@ static bool look_at_word(struct spell_job *j, struct engine_state *e, const stru
     return false;
 }
 
-static void check_dicts(const struct engine_state *e, struct spell_job *j)
-{
-    struct args a = {.v = j->q.argv, .count = j->q.argc, .at = 3};
-    struct bytes name;
-    for (bool includes; j->why.len == 0 && next_dict(&a, &includes, &name);)
-        if (dicts_find(e, j->q.db, scope_of(j->q.argv[1]), name) == NULL)
-            buf_addf(&j->why, "Dict does not exist: %.*s", (int)name.len, (const char *)name.data);
-}
-
 bool answer_spell(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
 {
     uint64_t until = slice_until(budget_us);
@@ -275,7 +266,6 @@ bool answer_spell(struct engine_state *e, struct engine_answer *a, uint32_t budg
     if (j->why.len == 0 && !search_build(e, ix, until)) return true;
     if (j->why.len == 0 && !j->has_begun) {
         j->has_begun = true;
-        check_dicts(e, j);
         search_note_use(ix, j->s.find.dialect);
         buf_add_byte(a->out, '+');
         write_u64(a->out, ix->docs.count);
