@@ -321,12 +321,13 @@ fuzz:
 	$(call none_named,$(FUZZ_SRCS))
 	+$(call build_and_run,fuzz,fuzz,$(FUZZ_SRCS))
 
-# The product beside redis-server; with T a microbenchmark of one room.
+# Measures the product beside its peers; with T, runs the microbenchmark of one folder.
+BESIDE_PEERS = MOON_REFERENCE_BIN="$${MOON_REFERENCE_BIN:-$$(tests/bench/peers)}"
 bench:
 ifeq ($(T),)
 	@$(MAKE) -s MODE=release all
-	@python3 tests/bench/bench.py $(BENCH)
-	$(if $(BENCH),,@python3 tests/bench/queues.py)
+	@$(BESIDE_PEERS) python3 tests/bench/bench.py $(BENCH)
+	$(if $(BENCH),,@$(BESIDE_PEERS) python3 tests/bench/queues.py)
 	$(if $(MOON_SEARCH_CORPUS),@python3 tests/bench/search.py)
 	$(if $(MOON_GRAPH_PEER),@python3 tests/bench/graph.py)
 else
