@@ -59,6 +59,9 @@ struct insert {
     enum { INSERT_WALK, INSERT_BACK } stage;
 };
 
+#define EF_MIN 64u
+#define EF_GRAPH_MAX 4096u /* Above this, a scan is cheaper than a walk. */
+
 /* The recall of some searches for stored vectors: sample.c. */
 struct sample {
     struct vector_plan *plan; /* The current query's plan, or NULL. */
@@ -67,6 +70,8 @@ struct sample {
     uint32_t at;              /* The next node to compare with it. */
     struct nearest nearest;
     uint32_t found, wanted;
+    uint32_t doublings;       /* The queries try this many doublings of EF_MIN. */
+    _Atomic uint32_t ef;      /* The default that the last sample found to be enough, or 0. */
     _Atomic uint64_t changes; /* graph.changes when the last sample ended */
     _Atomic double recall;
 };

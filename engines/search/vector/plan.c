@@ -12,8 +12,6 @@
 #include "engines/search/vector/graph.h"
 #include "shard/base/mem.h"
 
-#define EF_MIN 64u
-#define EF_GRAPH_MAX 4096u /* above, a walk costs more than it spares */
 #define STEP_WALKED 8u
 #define PREFETCHED 256u
 #define GUESS_SLACKS 0.5f /* Above the k-th estimate. */
@@ -30,9 +28,10 @@ static uint32_t k_of(const struct vector_query *q)
     return q->k < STORE_NODES_MAX / 4 ? q->k : STORE_NODES_MAX / 4;
 }
 
-static uint32_t ef_of(const struct vector_query *q)
+static uint32_t ef_of(const struct graph *g, const struct vector_query *q)
 {
-    uint32_t k = k_of(q), ef = q->ef != 0 ? q->ef : k > EF_MIN / 4 ? 4 * k : EF_MIN;
+    uint32_t k = k_of(q), sampled = g->sample.ef, least = sampled > EF_MIN ? sampled : EF_MIN;
+    uint32_t ef = q->ef != 0 ? q->ef : k > least / 4 ? 4 * k : least;
     return !is_ranged(q) && ef < k ? k : ef;
 }
 
@@ -57,7 +56,7 @@ enum rc vector_plan_new(struct vectors *v, const struct vector_query *q, struct 
     p->seats = v->graph->seats;
     p->dim = v->opts.dim;
     p->best.want = p->k = k_of(q);
-    p->ef = ef_of(q);
+    p->ef = ef_of(v->graph, q);
     p->radius = q->radius;
     p->ranged = is_ranged(q);
     p->is_centred = v->is_centred;
@@ -102,7 +101,7 @@ static bool is_worth_walking(const struct vectors *v, const struct vector_query 
                              uint64_t passing, bool *hops_out)
 {
     const struct graph *g = v->graph;
-    uint32_t ef = ef_of(q);
+    uint32_t ef = ef_of(g, q);
     if (q->exact || g->is_closed || g->entry == NO_NODE || ef > EF_GRAPH_MAX || passing <= v->few)
         return false;
     double share = fmin(1, (double)passing / fmax(1, g->count));

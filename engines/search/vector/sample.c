@@ -1,6 +1,7 @@
 /* engines/search/vector/sample.c: how good the graph is. When a quarter of the vectors has changed and nothing waits to be linked,
  * the graph is walked for some stored vectors. The sample counts how many of the nearest codes, found by comparing all, the walk
- * has met. It is part of the upkeep, so any member may take the next step. */
+ * has met. If that is too few and the user has set no ef, the sample is repeated with twice the ef, and the one that was
+ * enough becomes the default. It is part of the upkeep, so any member may take the next step. */
 #include "engines/search/vector/graph.h"
 #include "shard/base/rng.h"
 
@@ -8,6 +9,7 @@
 #define NEAREST 10u
 #define STEP_US 10u
 #define BATCH 64u
+#define RECALL_ENOUGH 0.93 /* It leaves room for the chance of so few queries. */
 
 bool sample_wanted(const struct vectors *v)
 {
@@ -33,12 +35,25 @@ double vectors_recall(const struct vectors *v)
     return g->sample.changes == 0 || g->count <= v->few ? 1 : g->sample.recall;
 }
 
+static uint32_t ef_to_try(const struct vectors *v)
+{
+    return v->opts.ef != 0 ? v->opts.ef : EF_MIN << v->graph->sample.doublings;
+}
+
 static void end_sample(struct vectors *v)
 {
     struct sample *s = &v->graph->sample;
-    s->recall = s->wanted > 0 ? (double)s->found / s->wanted : vectors_recall(v);
-    s->changes = v->graph->changes;
+    bool has_result = s->wanted > 0;
+    double recall = has_result ? (double)s->found / s->wanted : vectors_recall(v);
     s->asked = s->found = s->wanted = 0;
+    if (has_result && recall < RECALL_ENOUGH && v->opts.ef == 0 && ef_to_try(v) <= EF_GRAPH_MAX) {
+        s->doublings++;
+        return;
+    }
+    if (has_result && v->opts.ef == 0) s->ef = ef_to_try(v);
+    s->recall = recall;
+    s->changes = v->graph->changes;
+    s->doublings = 0;
 }
 
 /* The query is one of this member's vectors, since it can read no others. */
@@ -56,7 +71,7 @@ static void next_query(struct vectors *v)
     const struct vector_query q = {.blob =
                                        v->opts.blob_of(v->opts.ctx, store_doc(&v->store, s->node)),
                                    .k = NEAREST + 1,
-                                   .ef = v->opts.ef};
+                                   .ef = ef_to_try(v)};
     if (vector_plan_new(v, &q, &s->plan) != RC_OK) return;
     s->nearest = (struct nearest){.want = NEAREST};
     s->at = 0;
@@ -83,12 +98,13 @@ static bool compare_some(struct vectors *v, struct sample *s)
 static void count_found(struct sample *s)
 {
     const struct beam *b = &s->plan->walk.beam;
-    uint32_t found = s->plan->stage == PLAN_HAS_WALKED ? 0 : s->nearest.count;
-    for (uint32_t i = 0; i < b->count && found < s->nearest.count; i++)
+    bool has_walked = s->plan->stage == PLAN_HAS_WALKED;
+    uint32_t wanted = has_walked ? s->nearest.count : NEAREST, found = has_walked ? 0 : wanted;
+    for (uint32_t i = 0; i < b->count && found < wanted; i++)
         found += (b->items[i] & BEAM_HIDDEN) == 0 && beam_node(b->items[i]) != s->node &&
                  near_distance(b->items[i]) <= near_distance(s->nearest.items[0]);
     s->found += found;
-    s->wanted += s->nearest.count;
+    s->wanted += wanted;
 }
 
 bool sample_step(struct vectors *v)

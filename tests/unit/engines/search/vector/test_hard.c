@@ -113,24 +113,39 @@ static void test_graph_finds_them(void **state)
     }
 }
 
+static void draw_bad_graph(struct vfix *f, uint32_t ef)
+{
+    struct rng r;
+    struct vector_opts opts = {
+        .dim = 64, .bits = 8, .m = 2, .ef_construction = 4, .ef = ef, .samples_recall = true};
+    rng_seed(&r, 1);
+    vfix_open(f, &opts, 3000 + QUERIES);
+    for (uint32_t doc = 0; doc < f->docs_max; doc++) {
+        vfix_draw(f, doc, &r, NULL, 1);
+        if (doc < 3000) vfix_put(f, doc);
+        if (doc == 100) assert_true(vectors_recall(f->v) == 1);
+    }
+    vfix_settle(f);
+}
+
 /* The sample tells of a bad graph, too. */
 static void test_sampled_recall(void **state)
 {
     (void)state;
     struct vfix f;
-    struct rng r;
-    struct vector_opts opts = {
-        .dim = 64, .bits = 8, .m = 2, .ef_construction = 4, .ef = 11, .samples_recall = true};
-    rng_seed(&r, 1);
-    vfix_open(&f, &opts, 3000 + QUERIES);
-    for (uint32_t doc = 0; doc < f.docs_max; doc++) {
-        vfix_draw(&f, doc, &r, NULL, 1);
-        if (doc < 3000) vfix_put(&f, doc);
-        if (doc == 100) assert_true(vectors_recall(f.v) == 1);
-    }
-    vfix_settle(&f);
+    draw_bad_graph(&f, 11);
     assert_true(vectors_recall(f.v) < 0.5);
     assert_true(fabs(vectors_recall(f.v) - recall(&f, 11)) < 0.2);
+    vfix_close(&f);
+}
+
+static void test_the_default_ef_follows_the_sample(void **state)
+{
+    (void)state;
+    struct vfix f;
+    draw_bad_graph(&f, 0);
+    assert_true(recall(&f, EF_MIN) < 0.8);
+    assert_true(recall(&f, 0) > 0.9);
     vfix_close(&f);
 }
 
@@ -138,6 +153,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {cmocka_unit_test(test_flat_is_exact),
                                        cmocka_unit_test(test_graph_finds_them),
-                                       cmocka_unit_test(test_sampled_recall)};
+                                       cmocka_unit_test(test_sampled_recall),
+                                       cmocka_unit_test(test_the_default_ef_follows_the_sample)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
