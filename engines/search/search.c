@@ -115,7 +115,7 @@ void search_give_work(struct engine_state *e, struct index *ix)
 
 _Atomic uint8_t search_dialects_used;
 
-static void keep_alive(struct index *ix)
+void search_keep_alive(struct index *ix)
 {
     if (unlikely(ix->def->idle_ms_max > 0)) ix->used_ns = clock_mono_ns(&clock_real);
 }
@@ -126,7 +126,7 @@ void search_note_use(struct index *ix, uint32_t dialect)
     ix->uses++;
     ix->dialects |= bit;
     if (!(search_dialects_used & bit)) search_dialects_used |= bit;
-    keep_alive(ix);
+    search_keep_alive(ix);
 }
 
 bool search_find_idle(struct shard *s, uint32_t skipped, struct idle_index *out)
@@ -170,7 +170,7 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         if (covered && unlikely(c->record->flags & RECORD_TIMED))
             stand_ins_watch(ix, c->key, c->record);
         ix->changes++;
-        keep_alive(ix);
+        search_keep_alive(ix);
         count_docs(e, ix);
         search_give_work(e, ix);
         changed = true;
@@ -248,7 +248,7 @@ void search_withdraw_uncommitted(struct shard *s, const struct request *rq)
 void search_entered(struct engine_state *e, struct index *ix, bool scans)
 {
     ix->scans = scans;
-    keep_alive(ix);
+    search_keep_alive(ix);
     stat_set(&e->indexes_count, stat_get(&e->indexes_count) + 1);
     search_give_work(e, ix);
 }

@@ -110,6 +110,8 @@ void graphs_close(struct engine_state *e);
 void search_entered(struct engine_state *e, struct index *ix, bool scans);
 void search_left(struct engine_state *e, const struct index *ix);
 void search_give_work(struct engine_state *e, struct index *ix);
+/* Begins the idle time of a TEMPORARY index again. */
+void search_keep_alive(struct index *ix);
 /* Counts a query for FT.INFO. Dialect 0 is the default. */
 void search_note_use(struct index *ix, uint32_t dialect);
 /* Reads keys into the index until that time. True: it has all its documents. */

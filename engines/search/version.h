@@ -21,8 +21,8 @@ uint64_t search_take_changed(struct shard *s);
 /* True if the request drops an index with its keys. Slices of that can run before it on all shards,
  * with its arguments. Each slice that leaves more to do raises search_unfinished_slices(). */
 bool search_drops_keys(const struct request *rq);
-bool search_may_have_many(
-    const struct shard *s); /* So many documents that this pays. Any thread. */
+/* True if the shard has so many documents that slices pay. Any thread may call it. */
+bool search_may_have_many(const struct shard *s);
 void search_run_drop_slice(struct exec *x);
 uint64_t search_unfinished_slices(void);
 
@@ -37,5 +37,7 @@ bool search_is_building(struct shard *s, const struct request *rq);
 void search_show_uncommitted(struct shard *s, const struct request *rq, const struct db_key *key,
                              const struct record *r);
 void search_withdraw_uncommitted(struct shard *s, const struct request *rq);
+/* True if the request changes indexes in a way that the previous release cannot follow. */
+bool search_is_new_change(const struct shard *s, const struct request *rq);
 
 #endif

@@ -144,10 +144,10 @@ void data__go_on(struct worker *w);
 /* Fills in the data fields of `progress`. Returns why this node cannot apply those definitions,
  * or NULL. */
 const char *data__progress(struct progress *progress);
-/* True while "@APPLY" commands are expected. Any thread may call it. */
 /* Opens a connection with the node's own rights. The requests of a local one take effect on this
  * node alone, and those of another are routed like a client's. Returns NULL on failure. */
 struct flow_link *data__connect_to_self(struct worker *w, bool is_local, void (*notify)(void *));
+/* True while "@APPLY" commands are expected. Any thread may call it. */
 bool data__takes_commands(void);
 void data__close(void);
 /* listing.c: adds this node's indexes, libraries, workspaces and so on to `out`. */

@@ -5,6 +5,7 @@
 
 #include <stdio.h>
 
+#include "engines/search/version.h"
 #include "node/cluster/bus.h"
 #include "node/cluster/cluster_priv.h"
 #include "node/cluster/group.h"
@@ -196,6 +197,17 @@ static const char *refused_database(const struct request *rq)
     return NULL;
 }
 
+static const char *refused_change(const struct request *rq)
+{
+    const struct worker *w = unlikely(rq->spec->proxy == VIA_CATALOG) ? worker_self() : NULL;
+    if (w != NULL && has_older_member(w->map) && search_is_new_change(&w->shard, rq))
+        return "ERR this command or one of its options cannot be used while a member of the "
+               "cluster "
+               "runs the previous release, which could not follow it. Upgrade the nodes that "
+               "`moonctl cluster upgrade status` names";
+    return refused_database(rq);
+}
+
 const char *cluster_refuses(const struct request *rq)
 {
     int64_t db;
@@ -206,7 +218,7 @@ const char *cluster_refuses(const struct request *rq)
         return "ERR BY option of SORT denied in cluster mode when keys formed by the pattern may "
                "be in different slots, and "
                "so is GET";
-    return refused_database(rq);
+    return refused_change(rq);
 }
 
 static enum route route(struct worker *w, const struct request *rq, uint16_t *slot_out)
@@ -267,7 +279,7 @@ bool cluster_admits(struct conn *c, const struct request *rq, struct reply *repl
     uint16_t slot = 0;
     enum route r = has_keys ? route(w, rq, &slot) : ROUTE_HERE;
     if (likely(r == ROUTE_HERE)) {
-        const char *error = (spec->flags & CMD_WRITE) != 0 ? refused_database(rq) : NULL;
+        const char *error = (spec->flags & CMD_WRITE) != 0 ? refused_change(rq) : NULL;
         if (likely(error == NULL)) return true;
         reply_error(reply, error);
     } else if (awaits_confirmation(w, r)) {
@@ -313,7 +325,7 @@ bool cluster_admits_next(const struct conn *c, const struct request *rq, uint16_
     struct worker *w = c->worker;
     uint16_t own = *slot;
     /* The command may have been queued before CLUSTER ENABLE. */
-    const char *refusal = (rq->spec->flags & CMD_WRITE) != 0 ? refused_database(rq) : NULL;
+    const char *refusal = (rq->spec->flags & CMD_WRITE) != 0 ? refused_change(rq) : NULL;
     if (refusal != NULL) {
         reply_error(reply, refusal);
         return false;

@@ -250,6 +250,8 @@ static enum proxy_verdict proxy__route(struct conn *c, const struct request *rq)
         return scope__to_node(c, rq);
     bool in_any_mode = (rule->flags & JOB_CATALOG) && is_primary(c->worker);
     if (!in_any_mode && !is_proxied(c, rq)) return after_jobs(c, rq);
+    const char *refusal = rule->flags & JOB_CATALOG ? cluster_refuses(rq) : NULL;
+    if (refusal != NULL) return route__refuse(c, rq, refusal);
     return rule->route != NULL ? rule->route(c, rq) : to_primaries(c, rq, rule);
 }
 

@@ -91,7 +91,7 @@ def test_wrong_options_are_refused_in_redisearchs_words(c):
 
 def test_limit_cuts_the_sorted_rows_on_either_side_of_sortby(c):
     make(c, "NUMERIC", *range(40))
-    for steps, expected in [("LIMIT 1 2 SORTBY 2 @f DESC", [38, 37]), ("LIMIT 0 12 APPLY -@f AS g SORTBY 1 @g", range(39, 27, -1)),
+    for steps, expected in [("LIMIT 1 2 SORTBY 2 @f DESC", [38, 37]), ("APPLY -@f AS g LIMIT 0 12 SORTBY 1 @g", range(39, 27, -1)),
                             ("LIMIT 1 5 SORTBY 2 @f DESC MAX 1", [38]), ("SORTBY 1 @f LIMIT 0 3 SORTBY 2 @f DESC", [2, 1, 0]),
                             ("SORTBY 1 @f MAX 2 SORTBY 2 @f DESC", [1, 0])]:
         assert list(map(int, column(c, steps))) == list(expected), steps

@@ -26,6 +26,17 @@ def test_an_idle_index_goes_with_its_documents_also_after_a_restart(tmp_path):
         assert "NOPERM" in refusal(c, "FT.CREATE", "mine", "TEMPORARY", 1, "SCHEMA", "t", "TEXT")
 
 
+def test_every_kind_of_query_is_a_use():
+    with start_moon(shards=2) as node, node.client() as c:
+        c.call(*"FT.CREATE i TEMPORARY 3600 TEMPORAL RETAIN 3600000 SCHEMA g TAG v VECTOR HNSW 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2".split())
+        c.call("HSET", "k", "g", "red", "v", "abcd")
+        for query in [("FT.TAGVALS", "i", "g"), ("FT.TRACE", "i", "v", "abcd"), ("FT.SEARCH", "i", "*", "AS_OF", c.call("TEMPORAL.SNAPSHOT_AT"))]:
+            until(lambda: pairs_of(c.call("FT.INFO", "i"))["idle_ms"] > 50)
+            began = time.monotonic()
+            c.call(*query)
+            assert pairs_of(c.call("FT.INFO", "i"))["idle_ms"] <= (time.monotonic() - began) * 1000, query
+
+
 def test_a_write_on_any_node_keeps_an_index():
     with start_cluster(primaries=2, replicas=0, shards=2) as cluster:
         first, last = cluster.primaries

@@ -207,6 +207,33 @@ def test_new_types_wait_until_no_member_runs_the_previous_release():
 
 @pytest.mark.full
 @pytest.mark.timeout(1800)
+def test_indexes_stay_whole_beside_the_previous_release():
+    texts = [f"t{i} TEXT" for i in range(65)]
+    changes = [f"FT.CREATE new {words}".split() for words in (
+        "TEMPORARY 9000 SCHEMA t TEXT", "LANGUAGE_FIELD l SCHEMA t TEXT", "ON JSON SCHEMA $.t TEXT", "NOSTEM SCHEMA t TEXT", "SCHEMA s GEOSHAPE",
+        "SCHEMA v VECTOR SVS-VAMANA 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2", "SCHEMA " + " ".join(texts))]
+    changes += [line.split() for line in ("FT.ALTER i SCHEMA ADD " + " ".join(texts[1:]), "FT._CREATEIFNX new SCHEMA t TEXT", "FT.DROP i")]
+    with start_cluster(primaries=3, binary=released_binary(), appendonly="yes") as cluster:
+        groups = groups_of(cluster)
+        first, _, old = cluster.nodes
+        for node in cluster.nodes[:2]:
+            replace(node, None, groups)
+        cluster.wait_ok()
+        ask(groups[0], "FT.CREATE", "i", "PREFIX", 1, "temporary", "SCHEMA", "reduce", "TEXT", "NOSTEM", "n", "NUMERIC")
+        for words in changes:
+            assert "previous release" in first.error(*words) and old.error(*words), words
+            assert "previous release" in first.error("EVAL", "return redis.call(unpack(ARGV))", 0, *words)
+            with first.client() as c:
+                assert "EXECABORT" in str(c.pipeline([("MULTI",), words, ("EXEC",)])[2])
+        assert [node.call("FT._LIST") for node in cluster.nodes] == [[b"i"]] * 3
+        assert sum(not old.error("HSET", f"temporary{i}", "n", 0) for i in range(30)) > 0
+        assert first.call(*"FT.AGGREGATE i * LIMIT 0 3 FILTER @n>0 SORTBY 1 @n".split())[1:] == []
+        replace(old, None, groups)
+        soon(lambda: first.error(*changes[0]) == "")
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
 def test_what_old_commands_write_at_level_1_opens_in_the_previous_release():
     old = released_binary()
     with start_cluster(primaries=1, replicas=2, binary=old, appendonly="yes", shards=2, args=["--enable-debug-command", "yes"]) as cluster:

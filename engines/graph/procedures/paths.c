@@ -53,8 +53,8 @@ struct search {
     /* The nodes within `radius` of the target, each with its best path from there; empty until that pays (add_branch()). */
     struct gidset near_target;
     double radius;
-    uint64_t first_settled,
-        all_settled; /* The nodes settled by the first search from both ends, and by all of them. */
+    /* The nodes settled by the first search from both ends, and by all of them. */
+    uint64_t first_settled, all_settled;
 };
 
 static uint32_t key_named(struct gctx *c, struct gvalue name)

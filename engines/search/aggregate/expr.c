@@ -152,8 +152,8 @@ static struct expr *read_call(struct parser *p, struct bytes name)
         if (f->max > f->min) buf_addf(p->why, " to %u", f->max);
         return NULL;
     }
-    if (bytes_is(name,
-                 "matched_terms")) { /* Its first argument is a column that the shards fill. */
+    /* The first argument of matched_terms() is a column that the shards fill. */
+    if (bytes_is(name, "matched_terms")) {
         kids[count++] = kids[0];
         kids[0] = make(p, EXPR_NAME, 0);
         kids[0]->name = p->name(p->ctx, BYTES_LIT(MATCHED_TERMS), p->why);

@@ -11,7 +11,7 @@ struct parser {
     struct columns *columns; /* as they are at the step that is read */
     struct step **last;
     struct step *sort; /* the last one, if no LIMIT and no GROUPBY has followed */
-    /* The link to the last LIMIT, unless a SORTBY stands before it or a SORTBY or GROUPBY behind. */
+    /* The link to the last LIMIT, if the rows before it were not sorted. */
     struct step **limit;
 };
 
@@ -191,13 +191,14 @@ static bool read_sort_keys(struct parser *p, struct args keys, struct sort_key *
     return true;
 }
 
-/* A LIMIT before SORTBY cuts the sorted rows, as in RediSearch, whose clients write the two in any order. */
+/* A LIMIT right before SORTBY cuts the sorted rows, as in RediSearch, whose clients write the two in
+ * any order. It passes no other step, because a node of the previous release would not run that step. */
 static void move_limit_behind(struct parser *p, struct step *sort)
 {
     struct step *limit = *p->limit;
     if (sort->has_max && limit->count > 0) limit->count = sort->count;
     sort->count = limit->offset + limit->count;
-    *p->limit = limit->next;
+    *p->limit = sort;
     sort->next = limit;
     limit->next = NULL;
     p->last = &limit->next;
@@ -218,7 +219,7 @@ static bool read_sort(struct parser *p, struct args *a)
     if (s->has_max && !args_u32(a, FIND_RESULTS_MAX, &s->count))
         return refuse(p, "Bad arguments for MAX: Could not convert argument to expected type");
     if (s->count == 0) s->count = FIND_RESULTS_MAX;
-    if (p->limit != NULL) move_limit_behind(p, s);
+    if (p->limit != NULL && (*p->limit)->next == s) move_limit_behind(p, s);
     return true;
 }
 
@@ -347,7 +348,6 @@ static bool read_group(struct parser *p, struct args *a)
     if (!args_list(a, &by)) return refuse(p, "Bad arguments for GROUPBY: Expected an argument");
     struct step *s = add_step(p, STEP_GROUP);
     p->a->sorted = p->sort = NULL;
-    p->limit = NULL;
     s->keys = arena_alloc(p->arena, by.count * sizeof *s->keys + 1);
     while (args_left(&by))
         if (!read_column(p, &by, "GROUPBY", &s->keys[s->keys_count++].column)) return false;

@@ -43,6 +43,20 @@ static bool take_choice(struct args *a, const struct choice *choices, uint32_t c
     return false;
 }
 
+/* Notes if the word, which names an option, came after the previous release (released.c). */
+static void note_if_new(struct definition *d, struct bytes word)
+{
+    // clang-format off
+    static const char *const words[] = {
+        "INDEXALL", "LANGUAGE_FIELD", "MINSTEMSIZE", "NOSCOREIDX", "NOSTOPWORDS", "PAYLOAD_FIELD",
+        "PUNCTUATION", "SCORE_FIELD", "TEMPORARY", "WITHOFFSETS", "GEOSHAPE", "NOSUFFIXTRIE",
+        "COMPRESSION", "CONSTRUCTION_WINDOW_SIZE", "GRAPH_MAX_DEGREE", "REDUCE",
+        "SEARCH_WINDOW_SIZE", "SVS-VAMANA", "TRAINING_THRESHOLD"};
+    // clang-format on
+    d->has_new_words |=
+        args_any_word(&(struct args){.v = &word, .count = 1}, words, COUNT_OF(words));
+}
+
 /* ---- vectors */
 
 static const struct choice vector_types[] = {
@@ -293,6 +307,7 @@ static bool read_field(struct definition *d, struct args *a, struct buf *why)
                  (const char *)f->name.data);
         return false;
     }
+    uint32_t type_at = a->at;
     if (!take_choice(a, kinds, COUNT_OF(kinds), &kind)) {
         buf_addf(why, "Invalid field type for field `%.*s`", (int)f->name.len,
                  (const char *)f->name.data);
@@ -307,6 +322,8 @@ static bool read_field(struct definition *d, struct args *a, struct buf *why)
     while (args_left(a) && read_field_option(a, f, why))
         continue;
     if (why->len > 0) return false;
+    for (uint32_t i = type_at; i < a->at; i++)
+        note_if_new(d, a->v[i]);
     f->keeps_case |= d->on_json && f->sortable; /* as in RediSearch */
     if (f->kind == FIELD_TEXT) f->text = d->texts_count++;
     d->fields_count++;
@@ -521,8 +538,10 @@ static bool read_all(struct definition *d, struct buf *why)
             buf_addf(why, "No schema found");
             return false;
         }
+        note_if_new(d, a.v[a.at]);
         if (!read_option(d, &a, why)) return false;
     }
+    d->has_new_words |= d->no_stem; /* The previous release has it only for fields. */
     if (d->score_text.data != NULL &&
         !(num_parse_double(d->score_text, &d->score) && d->score >= 0 && d->score <= 1)) {
         buf_addf(why, ERR_SCORE);

@@ -1,6 +1,7 @@
 #include "engines/search/index/docs.h"
 
 #include "shard/base/clock.h"
+
 static struct bytes key_of(const void *item)
 {
     return doc_key(item);

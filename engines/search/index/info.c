@@ -144,7 +144,7 @@ bool answer_info(struct engine_state *e, struct engine_answer *a, uint32_t budge
     struct index *ix = catalog_look(e, q.db, q.argv[1]);
     bool compacts = q.argc > 2;
     if (ix != NULL && bytes_is(q.argv[0], "FT.INFO")) ix->uses++;
-    if (ix != NULL && bytes_is(q.argv[0], "FT.CURSOR")) ix->used_ns = slice_until(0);
+    if (ix != NULL && bytes_is(q.argv[0], "FT.CURSOR")) search_keep_alive(ix);
     arena_free(&arena);
     if (ix != NULL && compacts && compacts_more(e, ix, a, budget_us)) return true;
     if (ix != NULL)

@@ -57,6 +57,7 @@ static struct index *index_to_search(struct engine_state *e, struct work *w,
 {
     struct index *ix = index_of(e, w);
     if (ix == NULL) return NULL;
+    search_keep_alive(ix); /* With AS_OF, only a view of it is searched. */
     if (w->find.has_as_of) return past_prepare(e, ix, w->find.as_of_ms, &w->view, until, &w->why);
     w->wait.timeout_ms = w->find.timeout_ms;
     return wait_for_index(e, ix, a, &w->wait, until, &w->why) ? ix : NULL;

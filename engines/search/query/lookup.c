@@ -114,7 +114,8 @@ bool answer_lookup(struct engine_state *e, struct engine_answer *a, uint32_t bud
         question_read(&l->asked, a->question, &l->arena);
         l->kind = (enum field_kind)read_u32(&l->asked.rest);
     }
-    const struct index *ix = catalog_look(e, l->asked.db, l->asked.argv[0]);
+    struct index *ix = catalog_look(e, l->asked.db, l->asked.argv[0]);
+    if (ix != NULL) search_keep_alive(ix);
     const struct field *f = field_asked(l, ix, a->out);
     if (f != NULL && l->next == 0) write_field(f, a->out);
     while (f != NULL && l->asked.rest.at < l->asked.rest.end) {

@@ -18,8 +18,8 @@
 
 #include "engines/json/path.h"
 
-#define TAG_BYTES_MAX                                                                              \
-    65536u /* A tag of several pieces ends here, so that parameters cannot multiply. */
+/* A tag of several pieces ends here, so that parameters cannot multiply. */
+#define TAG_BYTES_MAX 65536u
 
 struct parser {
     const uint8_t *data;

@@ -75,6 +75,8 @@ bool answer_tags(struct engine_state *e, struct engine_answer *a, uint32_t budge
     struct asked q;
     arena_init(&arena);
     question_read(&q, a->question, &arena);
+    struct index *ix = catalog_look(e, q.db, q.argv[1]);
+    if (ix != NULL) search_keep_alive(ix);
     /* trace.c says why FT.TRACE comes this way. */
     bool again =
         q.argc > 3 ? answer_trace(e, a, &q, budget_us) : answer_values(e, a, &q, budget_us);
