@@ -439,7 +439,7 @@ static void say_cleaning(struct reply *r, const struct told *t)
     reply_status(r, "gc_stats");
     reply_map(r, 4);
     say_double(r, "bytes_collected", (double)t->more[MORE_CLEANED_BYTES]);
-    say_double(r, "total_ms_run", (double)(t->more[MORE_CLEANING_NS] / 1000000));
+    say_double(r, "total_ms_run", floor((double)t->more[MORE_CLEANING_NS] / 1e6));
     say_double(r, "total_cycles", (double)t->more[MORE_CLEANINGS]);
     say_share(r, "average_cycle_time_ms", t->more[MORE_CLEANING_NS],
               t->more[MORE_CLEANINGS] * 1000000);

@@ -153,7 +153,9 @@ float blob_distance(const struct kernels *kernels, enum vector_metric metric, en
     if (metric == VECTOR_IP) return (float)(1 - s.first);
     double lengths = norm * sqrt(s.square);
     /* A vector of zeros has no direction: as far from all as what is at right angles. */
-    return lengths > 0 ? (float)(1 - s.first / lengths) : 1.0f;
+    double distance = lengths > 0 ? 1 - s.first / lengths : 1;
+    /* Less than this is the rounding of the sums, and equal vectors must have the distance 0. */
+    return distance < (dim + 8) * DBL_EPSILON ? 0.0f : (float)distance;
 }
 
 static uint32_t to_bits(double x)
