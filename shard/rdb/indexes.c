@@ -315,6 +315,7 @@ static void read_index(struct reader *r)
     if (!(flags & FIELD_BITS)) add_word(&r->head, "NOFIELDS");
     if (!(flags & FREQUENCIES)) add_word(&r->head, "NOFREQS");
     if (!(flags & BYTE_OFFSETS)) add_word(&r->head, "NOHL");
+    if (flags & MANY_TEXTS) add_word(&r->head, "MAXTEXTFIELDS");
     move(&r->head, &r->schema);
     finish(r);
     if (flags & SYNONYMS) read_synonyms(r);

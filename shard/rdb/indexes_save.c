@@ -224,6 +224,7 @@ static void take_option(struct writer *w)
     struct bytes word = take(w);
     size_t option = PLACE_OF(word, index_rule_options);
     w->flags &= ~lacking[PLACE_OF(word, lacks)];
+    if (bytes_is(word, "MAXTEXTFIELDS")) w->flags |= MANY_TEXTS;
     w->no_stem |= bytes_is(word, "NOSTEM");
     if (option < COUNT_OF(index_rule_options)) w->rule_options[option] = take(w);
     if (PLACE_OF(word, dropped) < COUNT_OF(dropped)) (void)take(w);

@@ -134,7 +134,8 @@ def test_answers(c, query, expected):
 
 
 @pytest.mark.parametrize("query, what, line, column", [
-    ("", "end of the query", 1, 1),
+    ("", "empty query", 1, 1),
+    ("RETURN", "end of the query", 1, 7),
     ("MATCH (n)\r\nRETRUN n", "'RETRUN'", 2, 1),
     ("CYPHER a=1 RETURN 'é', m", "'m' not defined", 1, 13),
     ("MATCH (n RETURN n", "expected ')'", 1, 10),
