@@ -82,7 +82,7 @@ WARN := -Wall -Wextra -Wshadow -Wconversion -Wvla -Walloca -Wformat=2 -Wundef -W
 WARN_asan := -Wno-null-dereference -Wno-maybe-uninitialized -Wno-stringop-overread
 WARN_tsan := $(WARN_asan)
 # clang takes every use of NAN or INFINITY for the promotion of a float.
-WARN_fuzz := -Wno-unknown-warning-option -Wno-double-promotion -Wthread-safety -Wcomma
+WARN_fuzz := -Wno-unknown-warning-option -Wno-double-promotion -Wthread-safety
 
 # Code that runs in production only to stop an attacker. Each costs something: measure, then decide.
 HARDEN ?= -fstack-protector-strong -fstack-clash-protection -D_FORTIFY_SOURCE=3 -ftrivial-auto-var-init=zero

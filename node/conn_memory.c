@@ -33,7 +33,7 @@ static void read_limit(uint64_t *most, const char *path)
     (void)fclose(f);
 }
 
-static void rlimit(uint64_t *most, int of)
+static void rlimit(uint64_t *most, unsigned of)
 {
     struct rlimit l;
     if (getrlimit(of, &l) == 0 && l.rlim_cur != RLIM_INFINITY) lower(most, l.rlim_cur);

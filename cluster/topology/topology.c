@@ -195,6 +195,7 @@ out_free:
 
 /* ---- Refusing an entry. */
 
+PRINTF_LIKE(3, 0)
 static enum rc say(struct change *c, enum topology_verdict verdict, const char *fmt, va_list args)
 {
     c->result->verdict = verdict;

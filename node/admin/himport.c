@@ -2,6 +2,8 @@
  * once and then sends hashes as values only. At admission, on the connection's worker, HIMPORT
  * SET has the name replaced by the list itself. It then needs no connection state wherever it
  * runs: on another shard or node, or at EXEC. */
+#include <stdlib.h>
+
 #include "node/commands.h"
 #include "node/worker.h"
 #include "shard/exec/exec.h"

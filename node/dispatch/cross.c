@@ -17,7 +17,7 @@ static void wait_for_log(struct worker *w, struct conn *c, uint32_t shard)
 {
     assert(!w->hold.on && shard != w->index);
     if (backpressure__must_wait(w, c)) return; /* The probe needs mailbox space first. */
-    enum reply_mode mode = c->session.reply_mode;
+    uint8_t mode = c->session.reply_mode;
     struct msg_request r = {.kind = MSG_PROBE};
     message__send(c, shard, &r);
     /* The probe's placeholder is not a reply, so it must not use up CLIENT REPLY SKIP. */

@@ -841,7 +841,7 @@ void multishard__make_alone(struct worker *w, struct conn *c)
     assert(worker_is_self(w) && !w->hold.on);
     struct multishard *t = barrier_new(w);
     write_batch__rest(w);
-    enum reply_mode mode = c->session.reply_mode;
+    uint8_t mode = c->session.reply_mode;
     t->conn_id = c->id;
     t->conn_index = c->index;
     t->pend = conn_pend(c, 1, NULL);

@@ -279,7 +279,7 @@ static bool admit_definition(struct conn *c, struct request *rq)
     catalog_take(rq);
     if (!admit_locally(c, rq)) return false;
     if ((c->flags & CONN_MULTI) && followers > proxy__client(c)->followers)
-        proxy__of(c)->followers = followers;
+        proxy__of(c)->followers = (uint8_t)followers;
     return true;
 }
 

@@ -26,6 +26,7 @@ void rdb_in_free(struct rdb_in *in)
     buf_free(&in->template_offsets);
 }
 
+PRINTF_LIKE(4, 0)
 static void note(struct rdb_in *in, uint64_t offset, enum rc rc, const char *fmt, va_list args)
 {
     if (in->rc != RC_OK) return;

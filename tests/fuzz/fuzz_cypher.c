@@ -40,8 +40,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     static const char *const setup[] = {
         "CREATE INDEX FOR (n:A) ON (n.num)",
         "CREATE INDEX FOR ()-[r:T]-() ON (r.num)",
-        "CREATE (a:A {num: 1, name: 'a'})-[:T {num: 1}]->(b:A:B {num: 2.5, list: [1, "
-        "'two']})-[:T]->(c {name: 'c'})-[:R]->(a), (b)-[:R]->(b)",
+        ("CREATE (a:A {num: 1, name: 'a'})-[:T {num: 1}]->(b:A:B {num: 2.5, list: [1, "
+         "'two']})-[:T]->(c {name: 'c'})-[:R]->(a), (b)-[:R]->(b)"),
     };
     struct gquery_cache *cache = gquery_cache_new();
     struct graph *g = graph_new();
