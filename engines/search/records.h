@@ -13,8 +13,9 @@ enum {                      /* kinds of WAL records; arguments */
        RECORD_UNWORDS = 6,  /* likewise: they are no more */
        RECORD_SYNONYMS = 7, /* number, index, group, words: they are in it */
        RECORD_GRAPH = 13,   /* 0, index, field, piece, records: links of vectors (graphs.c) */
-       RECORD_DROP_SCOPE = 14, /* number, prefix of a workspace: its indexes and dictionaries go */
-       RECORD_CLEAR = 15,      /* none: all is gone, and numbers begin again */
+       RECORD_DROP_SCOPE = 14,  /* number, prefix of a workspace: its indexes and dictionaries go */
+       RECORD_CLEAR = 15,       /* none: all is gone, and numbers begin again */
+       RECORD_SAVED_WORDS = 16, /* 0, index, head, body: a piece of its words (index/saved.h) */
 };
 
 /* The checks of arguments that the catalog of a cluster shares with the commands. They return NULL or the error. */

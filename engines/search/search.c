@@ -150,8 +150,9 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
     for (const struct covered *by = coverage_find(&e->coverage, c->key); by != NULL;
          by = by->next) {
         struct index *ix = by->index;
-        bool covered = is_document(c->record) && index_wants(ix, c->key->db, c->record);
         bool had = docs_find(&ix->docs, c->key) != NULL;
+        if (unlikely(ix->restore != NULL) && !had && restore_defers(ix, c->key)) continue;
+        bool covered = is_document(c->record) && index_wants(ix, c->key->db, c->record);
         if (!had && !covered) continue;
         if (planted(INDEX_SKIPS) && !had && c->key->hash % 8 == 0) continue;
         if (had) {
@@ -255,6 +256,7 @@ void search_entered(struct engine_state *e, struct index *ix, bool scans)
 
 void search_left(struct engine_state *e, const struct index *ix)
 {
+    if (e->saving.ix == ix) words_stop_saving(e);
     stat_set(&e->indexes_count, stat_get(&e->indexes_count) - 1);
     stat_set(&e->docs_count, stat_get(&e->docs_count) - ix->counted_docs);
     if (e->indexes == NULL) search_dialects_used = 0;
@@ -265,7 +267,8 @@ void search_left(struct engine_state *e, const struct index *ix)
 
 double search_unread(const struct index *ix)
 {
-    return ix->scans ? 1 - (double)db_scan_slot(ix->cursor) / SLOT_COUNT : 0;
+    if (!ix->scans) return 0;
+    return (1 - restore_progress(ix)) * (1 - (double)db_scan_slot(ix->cursor) / SLOT_COUNT);
 }
 
 /* An index stays with the number of its database: what lies there from now on is read anew. */
@@ -298,6 +301,7 @@ static void index_scanned(void *ctx, struct record *r)
     struct db_key key = db_key(def->db, record_key(r));
     values_read(&s->e->now, def, r);
     s->ix->loads = true;
+    s->ix->built_docs++;
     index_change(s->ix, &key, NULL, &s->e->now, record_expire_ms(r));
     if (unlikely(r->flags & RECORD_TIMED)) stand_ins_watch(s->ix, &key, r);
 }
@@ -314,6 +318,12 @@ static void scan_key(void *ctx, struct record *r)
 {
     const struct scan *s = ctx;
     if (is_missing(s->ix, r)) engine_with_value(s->e->host, r, index_scanned, ctx);
+}
+
+void search_index_key(struct index *ix, const struct db_key *key)
+{
+    const struct record *r = engine_peek(ix->host, key);
+    scan_key(&(struct scan){.e = ix->engine, .ix = ix}, (struct record *)(uintptr_t)r);
 }
 
 static void fetch_key(void *ctx, struct record *r)
@@ -341,6 +351,12 @@ bool search_build(struct engine_state *e, struct index *ix, uint64_t until)
 {
     struct scan s = {.e = e, .ix = ix};
     if (!ix->scans) return true;
+    if (unlikely(ix->restore != NULL)) {
+        search_give_work(e, ix);
+        bool is_restored = restore_work(ix, until);
+        count_docs(e, ix);
+        if (!is_restored || !ix->scans) return is_restored;
+    }
     if (unlikely(until == UINT64_MAX)) emptying_end(ix);
     if (unlikely(ix->emptying != NULL) && emptying_goes_on(ix)) return false;
     assert(ix->is_busy && !ix->dropped);
@@ -378,9 +394,11 @@ static bool free_dropped(struct engine_state *e, uint64_t until)
 /* True: more to do. */
 static bool work_on(struct engine_state *e, struct index *ix, uint64_t until, uint32_t budget_us)
 {
+    if (restore_waits(ix)) return false;
     bool scanned = ix->scans, more = !search_build(e, ix, until);
     /* A saved graph may wait for the end of the scan. */
     more |= scanned || index_work(ix, budget_us);
+    if (unlikely(ix->built_docs > 0 || ix->lacks_checkpoint) && !ix->scans) words_note_built(ix);
     int64_t grown = (int64_t)(index_bytes(ix) - ix->counted_bytes);
     ix->counted_bytes += (uint64_t)grown;
     e->index_bytes += (uint64_t)grown;
@@ -393,6 +411,7 @@ static bool work(struct engine_state *e, uint32_t budget_us)
     uint64_t until = slice_until(budget_us);
     bool has_time = true;
     engine_listen(e->host, e->indexes != NULL); /* after a start: nothing was told before */
+    if (e->loads) segments_notice(e, false);
     graphs_work(e);
     for (struct index **link = &e->busy; *link != NULL;) {
         struct index *ix = *link;
@@ -403,11 +422,25 @@ static bool work(struct engine_state *e, uint32_t budget_us)
             *link = ix->next_busy;
         has_time = has_time && (*link == NULL || !slice_over(until));
     }
-    bool more = e->busy != NULL;
+    bool more = e->busy != NULL, builds = false;
+    for (const struct index *ix = e->busy; ix != NULL && !builds; ix = ix->next_busy)
+        builds = ix->scans;
+    if (e->builds != builds) e->builds = builds;
     if (e->views != NULL) more |= past_work(e, budget_us);
     more |= free_dropped(e, until);
     stat_set(&e->bytes, e->index_bytes + past_bytes(e));
     return more;
+}
+
+static void freeze(struct engine_state *e, bool on)
+{
+    words_freeze(e, on);
+    graphs_freeze(e, on);
+}
+
+static bool save_some(struct engine_state *e, engine_put *put, void *to)
+{
+    return words_save(e, put, to) || graphs_save(e, put, to);
 }
 
 /* ---- life */
@@ -427,7 +460,9 @@ static void close_state(struct engine_state *e)
 {
     graphs_close(e);
     past_free(e);
+    words_stop_saving(e);
     catalog_free(e);
+    segments_notice(e, true);
     for (uint32_t i = 0; i < SAVED_KEYS; i++) {
         buf_free(&e->saved[i].key);
         buf_free(&e->saved[i].values);
@@ -444,13 +479,15 @@ static uint64_t memory(const struct engine_state *e)
 
 static void info(const struct engine_state *const *shards, uint32_t count, struct info_writer *w)
 {
-    uint64_t docs = 0, bytes = 0;
+    uint64_t docs = 0, restored = 0, bytes = 0;
     for (uint32_t i = 0; i < count; i++) {
         docs += stat_get(&shards[i]->docs_count);
+        restored += stat_get(&shards[i]->restored_docs);
         bytes += memory(shards[i]);
     }
     info_u64(w, "search_number_of_indexes", stat_get(&shards[0]->indexes_count));
     info_u64(w, "search_documents", docs);
+    info_u64(w, "search_restored_documents", restored);
     /* The names that Redis 8 has for these figures. */
     info_u64(w, "search_total_num_docs_in_indexes", docs);
     info_u64(w, "search_used_memory_indexes", bytes);
@@ -610,8 +647,8 @@ const struct engine search_engine = {
     .flush_request = flush_request,
     .apply = catalog_apply,
     .restate = catalog_restate,
-    .freeze = graphs_freeze,
-    .save = graphs_save,
+    .freeze = freeze,
+    .save = save_some,
     .clear = catalog_clear,
     .work = work,
     .answer = search__answer,

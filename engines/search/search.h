@@ -3,6 +3,7 @@
 #define MOON_SEARCH_SEARCH_H
 
 #include "engines/search/index/coverage.h"
+#include "engines/search/index/saved.h"
 #include "engines/search/settings.h"
 #include "engines/search/text/lexicon.h"
 #include "shard/base/clock.h"
@@ -37,7 +38,6 @@ struct graphs { /* graphs.c */
     uint32_t cursor;
     uint16_t slot;
     bool holds; /* Some field links nothing, because saved links have come in for it. */
-    bool loads; /* loading.h */
     uint64_t stops_seen;
     struct timer tick;
 };
@@ -51,7 +51,11 @@ struct engine_state {
     struct coverage coverage;
     struct view *views; /* past.h */
     struct graphs graphs;
-    _Atomic bool is_roused; /* Some index is. */
+    struct words_saving saving;
+    _Atomic bool builds, wants_checkpoint; /* For search_wants_checkpoint(). */
+    bool loads;                            /* loading.h */
+    uint64_t segments_seen;                /* segments_notice() has looked at so many. */
+    _Atomic bool is_roused;                /* Some index is. */
     struct alias *aliases;
     struct dictionary *dictionaries;
     uint64_t version;     /* of the catalog: how often it changed */
@@ -61,8 +65,9 @@ struct engine_state {
     struct values was, now;
     /* For search_take_changed(): how many documents have changed, and the hash of the last key. */
     uint64_t changed_docs, changed_key;
-    uint64_t index_bytes;                      /* the sum of counted_bytes */
-    uint64_t bytes, indexes_count, docs_count; /* for INFO: other threads read them */
+    uint64_t index_bytes; /* the sum of counted_bytes */
+    uint64_t bytes, indexes_count, docs_count,
+        restored_docs; /* for INFO: other threads read them */
 };
 
 extern const struct engine search_engine;
@@ -103,6 +108,7 @@ bool graphs_save(struct engine_state *e, engine_put *put, void *to);
 void graphs_apply(struct engine_state *e, const struct engine_record *u);
 void graphs_work(struct engine_state *e);   /* before the indexes work */
 void graphs_forget(struct engine_state *e); /* the saved links that have come in */
+void graphs_end_loading(struct engine_state *e);
 void graphs_close(struct engine_state *e);
 
 /* ---- search.c */
@@ -116,6 +122,8 @@ void search_keep_alive(struct index *ix);
 void search_note_use(struct index *ix, uint32_t dialect);
 /* Reads keys into the index until that time. True: it has all its documents. */
 bool search_build(struct engine_state *e, struct index *ix, uint64_t until);
+/* Indexes a key that the index lacks, if it is a document. */
+void search_index_key(struct index *ix, const struct db_key *key);
 /* The share of the keys that it has still to read. */
 double search_unread(const struct index *ix);
 

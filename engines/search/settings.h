@@ -18,6 +18,9 @@ struct search_settings {
     _Atomic int64_t max_expansions; /* kept for clients that raise it; patterns have no limit */
     bool unstable_features; /* Clients set it before they use COLLECT, which always works here. */
     bool flush_drops;       /* fixed at the start, so that all shards decide alike */
+    bool saves_words;
+    /* The node sets this while a member of its cluster runs the previous release. */
+    _Atomic bool has_older_member;
     /* The node sets these. Its primary or its cluster then decides which indexes there are, so a flush drops none. */
     _Atomic bool is_replica, in_cluster;
 };

@@ -5,6 +5,7 @@
 
 #include <stdio.h>
 
+#include "engines/search/settings.h"
 #include "engines/search/version.h"
 #include "node/cluster/bus.h"
 #include "node/cluster/cluster_priv.h"
@@ -85,6 +86,7 @@ static void take_map(struct worker *w)
     w->map_me = newest.me;
     (void)pthread_mutex_unlock(&newest.lock);
     if (w->index == 0) engine_withhold_new_types(has_older_member(w->map));
+    if (w->index == 0) search_settings.has_older_member = has_older_member(w->map);
     /* The control thread's answers to worker 0 raise the same version as new maps do. */
     if (w->index == 0) cluster__take_answers(w);
 }

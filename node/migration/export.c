@@ -4,6 +4,7 @@
 #include "node/migration/export.h"
 
 #include "engines/engines.h"
+#include "engines/search/loading.h"
 #include "engines/temporal/temporal.h"
 #include "node/persistence/saving.h"
 #include "shard/base/planted.h"
@@ -97,6 +98,7 @@ static enum rc begin_snapshot(struct worker *w)
         lane->tap.record = on_effect;
         engines_restate(s, on_restated, &lane->walk.out);
         snap_effects_begin(&lane->walk);
+        search_leave_out_words(s);
         shard_tap_add(s, &lane->tap);
         lane->walks = lane->tapped = true;
     }

@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "engines/engines.h"
+#include "engines/search/loading.h"
 #include "node/config/config.h"
 #include "node/persistence/late_log.h"
 #include "node/persistence/saving.h"
@@ -167,6 +168,7 @@ static enum rc cut_logs(struct worker *leader)
         struct worker *w = node.workers[i];
         shard_end_iteration(&w->shard);
         snap_checkpoint_begin(part_of(w), run.cp);
+        search_note_checkpoint(&w->shard);
         FOR_PARTS(p, checkpoint)
         p->checkpoint(w, part_of(w)->log);
         engines_restate(&w->shard, save_record, part_of(w)->log);
@@ -203,14 +205,15 @@ const char *checkpoint_ask(struct worker *w, bool *scheduled_out)
 
 /* ---- automatic checkpoints and pruning */
 
-static bool has_grown(void)
+static bool is_due(void)
 {
     struct checkpoint_facts f;
     checkpoint_facts(&f);
     uint64_t base = (f.base_bytes > 0 ? f.base_bytes : 1) + checkpoint_imported_bytes;
-    return checkpoint_opts.percentage > 0 && f.bytes > checkpoint_opts.min_bytes &&
-           f.bytes / base * 100 + f.bytes % base * 100 / base >=
-               100 + (uint64_t)checkpoint_opts.percentage;
+    if (checkpoint_opts.percentage <= 0 || f.bytes <= checkpoint_opts.min_bytes) return false;
+    return f.bytes / base * 100 + f.bytes % base * 100 / base >=
+               100 + (uint64_t)checkpoint_opts.percentage ||
+           search_wants_checkpoint(&node.shared, node.shards);
 }
 
 static void *prune(void *io)
@@ -252,7 +255,7 @@ static void cron(struct worker *w, int64_t now_ms)
     bool late = late_log_ready();
     if ((w->shard.journal == NULL && !late) || saving_now() != NULL) return;
     bool scheduled = atomic_load(&run.scheduled);
-    if (!scheduled && (mono_ms() < run.not_before_ms || (!late && !has_grown()))) return;
+    if (!scheduled && (mono_ms() < run.not_before_ms || (!late && !is_due()))) return;
     const char *why = checkpoint_ask(w, &scheduled);
     if (why != NULL) run.not_before_ms = mono_ms() + 60 * PAUSE_MS_MIN;
 }

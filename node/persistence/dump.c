@@ -16,6 +16,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "engines/search/loading.h"
 #include "engines/temporal/temporal.h"
 #include "node/admin/pause.h"
 #include "node/cluster/handover.h"
@@ -313,9 +314,11 @@ static enum rc begin_walks(struct worker *leader)
         run.out[i].out.engine_record = dump_record_write;
     }
     bool keeps_expired = run.sink != NULL || temporal_is_on(&leader->shard);
-    if (run.sink != NULL) run.sink->begin(&run.libraries, run.out);
-    for (uint32_t i = 0; i < node.shards; i++)
+    bool with_words = run.sink == NULL || run.sink->begin(&run.libraries, run.out);
+    for (uint32_t i = 0; i < node.shards; i++) {
         snap_pieces_begin(part_of(node.workers[i]), &run.out[i].out, keeps_expired ? 0 : now_ms);
+        if (!with_words) search_leave_out_words(&node.workers[i]->shard);
+    }
     /* The scans have begun and only this thread can finish the dump, so failing to create it is
      * fatal. */
     int err = pthread_create(&thread, NULL, run.sink != NULL ? write_to_sink : write_file, NULL);

@@ -27,8 +27,8 @@ enum dump_cancelled dump_cancel(struct worker *w);
 struct snap_dump;
 struct dump_sink {
     /* Called with all shards paused. It may add auxiliary fields to `about` and change each
-     * shard's encoder. */
-    void (*begin)(struct buf *about, struct snap_dump *formats);
+     * shard's encoder. It returns whether the reader wants the saved words of indexes. */
+    bool (*begin)(struct buf *about, struct snap_dump *formats);
     /* Called on the dump's thread, and may block. Returning false cancels the dump. */
     bool (*write)(struct bytes b);
     void (*end)(bool whole); /* Called at the end, even if the dump could not begin. */

@@ -119,6 +119,7 @@ static void enter(struct engine_state *e, struct index **link, struct definition
     if (old != NULL) {
         ix->synonyms = old->synonyms;
         old->synonyms = (struct synonyms){0};
+        if (def->version != old->def->version) restore_inherit(ix, old);
     }
     *link = ix;
     if (old != NULL && has_same_prefixes(old->def, def)) {
@@ -232,6 +233,10 @@ enum rc catalog_apply(struct engine_state *e, const struct engine_record *u)
     uint64_t version;
     if (u->kind == RECORD_CLEAR || u->kind == RECORD_GRAPH) {
         u->kind == RECORD_CLEAR ? clear(e) : graphs_apply(e, u);
+        return RC_OK;
+    }
+    if (u->kind == RECORD_SAVED_WORDS) {
+        segments_apply(e, u);
         return RC_OK;
     }
     if (u->argc < 2 || !num_parse_u64(u->args[0], &version)) return RC_CORRUPT;

@@ -6,7 +6,6 @@
  * only ever a hint: without them, the graph is built from the keys. */
 #include <pthread.h>
 
-#include "engines/search/loading.h"
 #include "engines/search/records.h"
 #include "engines/search/search.h"
 #include "engines/search/vector/saved.h"
@@ -25,7 +24,7 @@
 
 enum { ARG_NUMBER, ARG_INDEX, ARG_FIELD, ARG_PIECE, ARG_RECORDS, ARGS };
 
-struct __attribute__((packed)) piece {
+struct __attribute__((packed)) graph_piece {
     uint64_t source; /* the same in all pieces of one graph */
     uint32_t linked, vectors;
     uint8_t metric, version; /* Version 1 has 0 or 1 here, and another number in `linked`. */
@@ -85,8 +84,8 @@ bool graphs_save(struct engine_state *e, engine_put *put, void *to)
     const struct field *f = &def->fields[s - s->owner->stores];
     struct buf records = {.tag = MEM_ENGINE};
     bool more = vectors_save(s->vectors, &g->cursor, NODES_AT_ONCE, name_of, &records);
-    const struct piece piece = {vectors_team_id(s->vectors), vectors_linked(s->vectors),
-                                s->frozen_count, (uint8_t)f->vector.metric, PIECE_VERSION};
+    const struct graph_piece piece = {vectors_team_id(s->vectors), vectors_linked(s->vectors),
+                                      s->frozen_count, (uint8_t)f->vector.metric, PIECE_VERSION};
     /* By its number 0, a version that does not know this record takes it for a change that it has seen, and passes it over. */
     const struct bytes args[ARGS] = {BYTES_LIT("0"), def->name, f->name,
                                      bytes_view(&piece, sizeof piece), buf_bytes(&records)};
@@ -104,7 +103,7 @@ struct waiting_graph {
     const struct shard_shared *node;
     uint8_t db;
     struct buf index, field, records;
-    struct piece last;
+    struct graph_piece last;
     uint64_t vectors; /* The field's number of vectors at change_ms. */
     int64_t change_ms;
 };
@@ -186,12 +185,8 @@ static void release_holds(struct engine_state *e)
     }
 }
 
-void search_set_loading(struct shard *s, bool on)
+void graphs_end_loading(struct engine_state *e)
 {
-    struct engine_state *e = engine_state_on(s, &search_engine);
-    if (e == NULL) return;
-    e->graphs.loads = on;
-    if (on) return;
     release_holds(e);
     graphs_work(e);
 }
@@ -252,9 +247,9 @@ void graphs_work(struct engine_state *e)
             if (index_is_abandoned(ix)) arm_tick(e);
             search_give_work(e, ix);
         }
-    for (const struct index *ix = e->busy; e->graphs.loads && ix != NULL; ix = ix->next_busy)
+    for (const struct index *ix = e->busy; e->loads && ix != NULL; ix = ix->next_busy)
         if (!ix->dropped) hold_index(ix, true);
-    if (e->graphs.loads) return;
+    if (e->loads) return;
     if (waiting_count > 0 || e->graphs.holds) e->graphs.holds = look_at_waiting(e);
     if (e->graphs.holds) arm_tick(e);
 }
@@ -262,7 +257,8 @@ void graphs_work(struct engine_state *e)
 /* ---- records that come in */
 
 static struct waiting_graph *waiting_for(const struct engine_state *e,
-                                         const struct engine_record *u, const struct piece *piece)
+                                         const struct engine_record *u,
+                                         const struct graph_piece *piece)
 {
     struct waiting_graph *w = waiting;
     while (w != NULL && !(is_of_node(e, w) && w->db == u->db &&
@@ -283,7 +279,7 @@ static struct waiting_graph *waiting_for(const struct engine_state *e,
 /* Format version 1 has several graphs for one field, and only the first is used. */
 void graphs_apply(struct engine_state *e, const struct engine_record *u)
 {
-    struct piece piece;
+    struct graph_piece piece;
     if (u->argc != ARGS || u->args[ARG_PIECE].len != sizeof piece) return;
     memcpy(&piece, u->args[ARG_PIECE].data, sizeof piece);
     if (piece.version > PIECE_VERSION) return;

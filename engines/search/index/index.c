@@ -3,6 +3,7 @@
 #include <math.h>
 
 #include "engines/search/index/past.h"
+#include "engines/search/index/saved.h"
 #include "engines/search/index/several.h"
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/text/words.h"
@@ -114,6 +115,15 @@ static void make_text(struct index *ix)
         if (f->phonetic) o.phonetic |= field_bit(f->text);
     }
     ix->text = text_new(&o);
+    text_use_synonyms(ix->text, &ix->synonyms);
+}
+
+struct text *index_renew_text(struct index *ix)
+{
+    struct text *old = ix->text;
+    make_text(ix);
+    text_begin_loading(ix->text);
+    return old;
 }
 
 static void rouse(void *store)
@@ -187,7 +197,6 @@ struct index *index_new(struct engine_host *host, struct definition *def,
     buf_init(&ix->error_key, MEM_ENGINE);
     arena_init(&ix->scratch);
     make_stores(ix);
-    if (ix->text != NULL) text_use_synonyms(ix->text, &ix->synonyms);
     return ix;
 }
 
@@ -291,6 +300,7 @@ static void free_failures(struct index *ix)
 bool index_free_some(struct index *ix)
 {
     assert(ix->readings == NULL);
+    if (restore_free_some(ix)) return true;
     if (ix->text != NULL) {
         if (!text_free_some(ix->text)) ix->text = NULL;
         return true;
@@ -422,7 +432,7 @@ static bool put_value(struct index *ix, uint32_t i, const struct doc *doc, struc
 
 /* ---- a document */
 
-static void use_language(struct index *ix, const struct values *v)
+void index_use_language(struct index *ix, const struct values *v)
 {
     const struct definition *d = ix->def;
     if (likely(d->language_field.data == NULL) || ix->text == NULL) return;
@@ -433,7 +443,7 @@ static void use_language(struct index *ix, const struct values *v)
 
 static void remove_doc(struct index *ix, struct doc *doc, const struct values *was)
 {
-    use_language(ix, was);
+    index_use_language(ix, was);
     for (uint32_t i = 0; i < ix->def->fields_count; i++)
         remove_value(ix, i, doc, was->v[i]);
     drop_doc(ix, doc);
@@ -537,7 +547,7 @@ static void follow_doc(struct reading *r, uint32_t old, uint32_t now)
 /* A new number for a new text: what the other fields said of the old one goes with it, but for vectors. */
 static void move_doc(struct index *ix, struct doc *doc, struct values *was)
 {
-    use_language(ix, was);
+    index_use_language(ix, was);
     for (uint32_t i = 0; i < ix->def->fields_count; i++) {
         if (ix->def->fields[i].kind == FIELD_VECTOR) continue;
         remove_value(ix, i, doc, was->v[i]);
@@ -555,13 +565,13 @@ static void stamp_doc(struct index *ix, struct doc *doc)
     doc->stamp = ix->stamp;
 }
 
-static void add_doc(struct index *ix, const struct db_key *key, const struct values *now,
-                    int64_t expire_ms)
+static struct doc *add_doc(struct index *ix, const struct db_key *key, const struct values *now,
+                           int64_t expire_ms, bool with_words)
 {
     struct doc *doc = docs_add(&ix->docs, key);
     const char *why;
     stamp_doc(ix, doc);
-    use_language(ix, now);
+    index_use_language(ix, now);
     for (struct reading *r = ix->readings; r != NULL; r = r->next) {
         /* A query that pauses in this window judges the document before it reports it. */
         uint32_t at = doc->number - r->base;
@@ -570,21 +580,41 @@ static void add_doc(struct index *ix, const struct db_key *key, const struct val
         else if (at < WINDOW_DOCS)
             r->found[at / 64] |= UINT64_C(1) << at % 64;
     }
-    for (uint32_t i = 0; i < ix->def->fields_count; i++)
-        if (!put_value(ix, i, doc, now->v[i], &why)) {
-            give_up(ix, doc, NULL, now, i, why);
-            return;
-        }
+    for (uint32_t i = 0; i < ix->def->fields_count; i++) {
+        if (!with_words && ix->def->fields[i].kind == FIELD_TEXT &&
+            now->v[i].data != document_misfit.data)
+            continue;
+        if (put_value(ix, i, doc, now->v[i], &why)) continue;
+        give_up(ix, doc, NULL, now, i, why);
+        return NULL;
+    }
     note_fields(doc, now, ix->def->fields_count);
     docs_set_expire(&ix->docs, doc, expire_ms);
+    return doc;
+}
+
+const struct doc *index_add_without_words(struct index *ix, const struct db_key *key,
+                                          const struct values *now, int64_t expire_ms,
+                                          int64_t written_us)
+{
+    if (written_us < ix->docs.written_us) written_us = ix->docs.written_us;
+    ix->loads = ix->hides_failures = true; /* It is counted when it is indexed as usual. */
+    struct doc *doc = add_doc(ix, key, now, expire_ms, false);
+    ix->hides_failures = false;
+    ix->docs.written_us = written_us;
+    if (doc != NULL) doc->written_us = written_us;
+    return doc;
 }
 
 void index_change(struct index *ix, const struct db_key *key, struct values *was,
                   const struct values *now, int64_t expire_ms)
 {
     struct doc *doc = docs_find(&ix->docs, key);
+    if (unlikely(ix->restore != NULL) && now != NULL &&
+        (doc == NULL || text_changes(ix, was, now)) && restore_defers(ix, key))
+        now = NULL;
     if (doc == NULL) {
-        if (now != NULL) add_doc(ix, key, now, expire_ms);
+        if (now != NULL) (void)add_doc(ix, key, now, expire_ms, true);
         return;
     }
     if (now == NULL) {
@@ -595,7 +625,7 @@ void index_change(struct index *ix, const struct db_key *key, struct values *was
     bool has_moved = text_changes(ix, was, now);
     if (has_moved || ix->def->on_json) stamp_doc(ix, doc);
     if (has_moved) move_doc(ix, doc, was);
-    use_language(ix, now);
+    index_use_language(ix, now);
     for (uint32_t i = 0; i < ix->def->fields_count; i++) {
         const char *why;
         if (same(was->v[i], now->v[i])) continue;

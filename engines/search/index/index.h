@@ -59,6 +59,11 @@ struct index {
     struct text *text;        /* of all TEXT fields; NULL: there is none */
     bool scans; /* keys that were there before it are still being read, from `cursor` on */
     uint64_t cursor;
+    struct restore *restore; /* saved.h; NULL unless saved words are being loaded. */
+    double restored_share;   /* How much of the work was done before the scan. */
+    bool lacks_checkpoint;   /* The last checkpoint has none of its words. */
+    uint64_t built_docs; /* So many were indexed by a scan or a restore since that checkpoint. */
+    bool saves_words;    /* The running snapshot has still to save them. */
     struct emptying *emptying;   /* emptying.h; NULL unless it is being dropped with its keys. */
     uint64_t failures;           /* documents that could not be indexed */
     struct buf error, error_key; /* the last one */
@@ -119,6 +124,14 @@ bool index_wants(struct index *ix, uint8_t db, const struct record *r);
  * no more. */
 void index_change(struct index *ix, const struct db_key *key, struct values *was,
                   const struct values *now, int64_t expire_ms);
+/* Adds a new document as if at that time, except for its TEXT fields. NULL: a value is invalid. */
+const struct doc *index_add_without_words(struct index *ix, const struct db_key *key,
+                                          const struct values *now, int64_t expire_ms,
+                                          int64_t written_us);
+/* Replaces the text by an empty one that is ready for loading, and returns the old one. */
+struct text *index_renew_text(struct index *ix);
+/* Tells the text the language of a document with these values. */
+void index_use_language(struct index *ix, const struct values *v);
 /* True if the document has changed since the index had that stamp. */
 static inline bool index_changed_since(const struct index *ix, const struct doc *doc,
                                        uint32_t stamp)

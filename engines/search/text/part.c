@@ -203,10 +203,14 @@ void text__rate_block(const struct text *t, struct postings *in)
     double fixed = t->k1 * (1 - t->b), each = t->k1 * t->b / from_upper_half(b->average);
     double least = 1e30;
     postings_read(in, block, &run);
+    /* The cache misses overlap only in a loop of their own. */
+    UNINITIALIZED uint32_t words[BLOCK_DOCS];
     for (uint32_t i = 0; i < BLOCK_DOCS; i++) {
         const struct chunk *c = text__chunk(t, run.docs[i]);
-        if (c == NULL) continue;
-        double cost = fixed + each * c->words[run.docs[i] % WINDOW_DOCS];
+        words[i] = c != NULL ? c->words[run.docs[i] % WINDOW_DOCS] : UINT32_MAX;
+    }
+    for (uint32_t i = 0; i < BLOCK_DOCS; i++) {
+        double cost = fixed + each * words[i];
         if (cost < least * run.tfs[i]) least = cost / run.tfs[i];
     }
     b->cost = upper_half(least);

@@ -84,6 +84,18 @@ static uint8_t *fields_put(uint8_t *to, uint32_t bytes, field_bits fields)
     return to + bytes;
 }
 
+/* Most places are a byte or two, which a call of memcpy() would cost more than. */
+HOT_INLINE uint8_t *places_put(uint8_t *to, struct bytes places)
+{
+    to = varint_put(to, places.len);
+    if (unlikely(places.len > 3)) return mempcpy(to, places.data, places.len);
+    if (places.len == 0) return to;
+    to[0] = places.data[0];
+    to[places.len / 2] = places.data[places.len / 2];
+    to[places.len - 1] = places.data[places.len - 1];
+    return to + places.len;
+}
+
 static size_t columns_bytes(const struct block *b)
 {
     return BLOCK_DOCS * (size_t)(b->doc_bytes + b->tf_bytes + b->fields_bytes);
@@ -94,25 +106,19 @@ static size_t data_bytes(const struct block *b)
     return columns_bytes(b) + b->places_len + sizeof(uint64_t); /* for column_put() */
 }
 
-/* The tail has BLOCK_DOCS records: they become a block. */
-static void seal(struct postings *p, uint64_t *bytes)
+/* Appends a block of these BLOCK_DOCS postings, which p->docs counts already. */
+static void add_block(struct postings *p, const struct posting *all, uint64_t *bytes)
 {
-    UNINITIALIZED struct record records[BLOCK_DOCS];
-    uint32_t full = full_blocks(p) - 1; /* this one is counted already */
-    struct record r = {.posting.doc = full == 0 ? 0 : p->blocks[full - 1].last};
-    const uint8_t *at = p->tail;
+    uint32_t full = full_blocks(p) - 1;
     uint64_t tfs = 0;
     field_bits fields = 0, any_fields = 0;
-    struct block b = {.last = p->last};
+    struct block b = {.first = all[0].doc, .last = all[BLOCK_DOCS - 1].doc};
     for (uint32_t i = 0; i < BLOCK_DOCS; i++) {
-        at = next_record(p, at, &r);
-        records[i] = r;
-        tfs |= r.posting.tf - 1;
-        fields |= r.posting.fields - 1;
-        any_fields |= r.posting.fields;
-        b.places_len += (uint32_t)(at - p->tail) - r.places_at;
+        tfs |= all[i].tf - 1;
+        fields |= all[i].fields - 1;
+        any_fields |= all[i].fields;
+        b.places_len += varint_len(all[i].places.len) + (uint32_t)all[i].places.len;
     }
-    b.first = records[0].posting.doc;
     b.doc_bytes = width_of(b.last - b.first);
     b.tf_bytes = width_of(tfs);
     b.fields_bytes = any_fields > UINT64_MAX ? sizeof fields : width_of((uint64_t)fields);
@@ -120,16 +126,13 @@ static void seal(struct postings *p, uint64_t *bytes)
     *bytes += data_bytes(&b);
     uint8_t *to = b.data;
     for (uint32_t i = 0; i < BLOCK_DOCS; i++)
-        to = column_put(to, b.doc_bytes, records[i].posting.doc - b.first);
+        to = column_put(to, b.doc_bytes, all[i].doc - b.first);
     for (uint32_t i = 0; i < BLOCK_DOCS; i++)
-        to = column_put(to, b.tf_bytes, records[i].posting.tf - 1);
+        to = column_put(to, b.tf_bytes, all[i].tf - 1);
     for (uint32_t i = 0; i < BLOCK_DOCS; i++)
-        to = fields_put(to, b.fields_bytes, records[i].posting.fields);
+        to = fields_put(to, b.fields_bytes, all[i].fields);
     for (uint32_t i = 0; i < BLOCK_DOCS; i++) {
-        struct bytes places = records[i].posting.places;
-        to = varint_put(to, places.len);
-        memcpy(to, places.data, places.len);
-        to += places.len;
+        to = places_put(to, all[i].places);
     }
     if (full == p->blocks_cap) {
         uint32_t cap = full == 0 ? 1 : full + (full + 1) / 2;
@@ -139,12 +142,30 @@ static void seal(struct postings *p, uint64_t *bytes)
         p->blocks_cap = cap;
     }
     p->blocks[full] = b;
+}
+
+static void read_tail(const struct postings *p, uint32_t full, uint32_t count, struct posting *out)
+{
+    struct record r = {.posting.doc = full == 0 ? 0 : p->blocks[full - 1].last};
+    const uint8_t *at = p->tail;
+    for (uint32_t i = 0; i < count; i++) {
+        at = next_record(p, at, &r);
+        out[i] = r.posting;
+    }
+}
+
+/* The tail has BLOCK_DOCS records: they become a block. */
+static void seal(struct postings *p, uint64_t *bytes)
+{
+    UNINITIALIZED struct posting all[BLOCK_DOCS];
+    read_tail(p, full_blocks(p) - 1, BLOCK_DOCS, all);
+    add_block(p, all, bytes);
     p->tail_len = 0;
 }
 
 /* ---- adding */
 
-static uint8_t *tail_room(struct postings *p, uint32_t more, uint64_t *bytes)
+static void grow_tail(struct postings *p, uint32_t more, uint64_t *bytes)
 {
     if (unlikely(p->tail_cap - p->tail_len < more)) {
         uint32_t need = p->tail_len + more;
@@ -154,30 +175,64 @@ static uint8_t *tail_room(struct postings *p, uint32_t more, uint64_t *bytes)
         *bytes += cap - p->tail_cap;
         p->tail_cap = cap;
     }
-    return p->tail + p->tail_len;
 }
 
-void postings_add(struct postings *p, const struct posting *new, uint64_t *bytes)
+HOT_INLINE uint64_t head_of(const struct posting *new, uint32_t last)
+{
+    return (uint64_t)(new->doc - last) << 2 | (uint64_t)(new->tf != 1) << 1 | (new->fields != 1);
+}
+
+HOT_INLINE uint32_t record_bytes(const struct posting *new, uint32_t last)
+{
+    bool is_wide = new->fields > UINT64_MAX;
+    uint64_t fields = is_wide ? WIDE_FIELDS : (uint64_t) new->fields - 1;
+    return varint_len(head_of(new, last)) + (new->tf != 1 ? varint_len(new->tf - 1) : 0) +
+           (new->fields != 1 ? varint_len(fields) : 0) +
+           (is_wide ? (uint32_t)sizeof new->fields : 0) + varint_len(new->places.len) +
+           (uint32_t) new->places.len;
+}
+
+/* The tail has room for it. */
+HOT_INLINE void add_record(struct postings *p, const struct posting *new)
 {
     assert(p->docs == 0 || new->doc > p->last);
     assert(new->tf != 0);
     assert(new->fields != 0);
-    bool has_tf = new->tf != 1, has_fields = new->fields != 1, is_wide = new->fields > UINT64_MAX;
-    uint64_t fields = is_wide ? WIDE_FIELDS : (uint64_t) new->fields - 1;
-    uint64_t head = (uint64_t)(new->doc - p->last) << 2 | (uint64_t)has_tf << 1 | has_fields;
-    uint32_t len = varint_len(head) + (has_tf ? varint_len(new->tf - 1) : 0) +
-                   (has_fields ? varint_len(fields) : 0) +
-                   (is_wide ? (uint32_t)sizeof new->fields : 0) + varint_len(new->places.len) +
-                   (uint32_t) new->places.len;
-    uint8_t *to = varint_put(tail_room(p, len, bytes), head);
-    if (has_tf) to = varint_put(to, new->tf - 1);
-    if (has_fields) to = varint_put(to, fields);
+    bool is_wide = new->fields > UINT64_MAX;
+    uint8_t *to = varint_put(p->tail + p->tail_len, head_of(new, p->last));
+    if (new->tf != 1) to = varint_put(to, new->tf - 1);
+    if (new->fields != 1) to = varint_put(to, is_wide ? WIDE_FIELDS : (uint64_t) new->fields - 1);
     if (unlikely(is_wide)) to = mempcpy(to, &new->fields, sizeof new->fields);
-    to = varint_put(to, new->places.len);
-    if (new->places.len != 0) memcpy(to, new->places.data, new->places.len);
-    p->tail_len += len;
+    p->tail_len = (uint32_t)(places_put(to, new->places) - p->tail);
     p->last = new->doc;
-    if (++p->docs % BLOCK_DOCS == 0) seal(p, bytes);
+    p->docs++;
+}
+
+void postings_add(struct postings *p, const struct posting *new, uint64_t *bytes)
+{
+    grow_tail(p, record_bytes(new, p->last), bytes);
+    add_record(p, new);
+    if (p->docs % BLOCK_DOCS == 0) seal(p, bytes);
+}
+
+void postings_add_many(struct postings *p, const struct posting *new, uint32_t count,
+                       uint64_t *bytes)
+{
+    assert(count > 0 && p->docs % BLOCK_DOCS + count <= BLOCK_DOCS);
+    if (count == BLOCK_DOCS) {
+        assert(p->docs == 0 || new->doc > p->last);
+        p->docs += count;
+        p->last = new[count - 1].doc;
+        add_block(p, new, bytes);
+        return;
+    }
+    uint32_t more = 0;
+    for (uint32_t i = 0; i < count; i++)
+        more += record_bytes(&new[i], i == 0 ? p->last : new[i - 1].doc);
+    grow_tail(p, more, bytes);
+    for (uint32_t i = 0; i < count; i++)
+        add_record(p, &new[i]);
+    if (p->docs % BLOCK_DOCS == 0) seal(p, bytes);
 }
 
 void postings_free(struct postings *p, uint64_t *bytes)
@@ -333,6 +388,31 @@ struct bytes postings_places(const struct postings *p, uint32_t block, uint32_t 
     uint64_t len;
     at = (uint32_t)(take(start + at, end, &len) - start);
     return bytes_view(start + at, len);
+}
+
+uint32_t postings_read_whole(const struct postings *p, uint32_t block, struct posting *out)
+{
+    if (block == full_blocks(p)) {
+        read_tail(p, block, p->docs % BLOCK_DOCS, out);
+        return p->docs % BLOCK_DOCS;
+    }
+    const struct block *b = &p->blocks[block];
+    const uint8_t *at = b->data + columns_bytes(b), *end = at + b->places_len;
+    UNINITIALIZED struct run run;
+    UNINITIALIZED uint64_t fields[BLOCK_DOCS];
+    postings_read(p, block, &run);
+    postings_read_fields(p, block, false, fields);
+    for (uint32_t i = 0; i < BLOCK_DOCS; i++) {
+        uint64_t len;
+        at = take(at, end, &len);
+        out[i] = (struct posting){run.docs[i], run.tfs[i], fields[i], bytes_view(at, len)};
+        at += len;
+    }
+    if (likely(b->fields_bytes < sizeof(field_bits))) return BLOCK_DOCS;
+    postings_read_fields(p, block, true, fields);
+    for (uint32_t i = 0; i < BLOCK_DOCS; i++)
+        out[i].fields |= (field_bits)fields[i] << 64;
+    return BLOCK_DOCS;
 }
 
 void postings_read_among(const struct postings *p, uint32_t block, field_bits fields, uint64_t *out)

@@ -36,6 +36,9 @@ struct posting {
 };
 /* Documents ascend. `bytes`: the memory in use, corrected. */
 void postings_add(struct postings *p, const struct posting *new, uint64_t *bytes);
+/* The same for several, which must fit into the last block. */
+void postings_add_many(struct postings *p, const struct posting *new, uint32_t count,
+                       uint64_t *bytes);
 void postings_free(struct postings *p, uint64_t *bytes);
 
 /* Full blocks, and the tail as one more. */
@@ -53,6 +56,8 @@ struct run {
     uint32_t docs[BLOCK_DOCS], tfs[BLOCK_DOCS];
 };
 void postings_read(const struct postings *p, uint32_t block, struct run *out);
+/* Reads everything of a block, and returns how many documents it has. */
+uint32_t postings_read_whole(const struct postings *p, uint32_t block, struct posting *out);
 /* Reads the bits of the first 64 fields, or with `high` those of the others. */
 void postings_read_fields(const struct postings *p, uint32_t block, bool high, uint64_t *out);
 /* Sets a number for each document, which is 0 unless it has the word in one of the fields. */

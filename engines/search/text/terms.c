@@ -111,7 +111,7 @@ void text__free_languages(struct text *t)
     }
 }
 
-static struct term *stem_named(struct text *t, struct bytes key, bool makes)
+struct term *text__stem_named(struct text *t, struct bytes key, bool makes)
 {
     uint64_t hash = hash_bytes(key);
     struct term *stem = find(&t->stems, key, hash);
@@ -125,7 +125,7 @@ struct term *text__sound(struct text *t, struct bytes word, bool makes)
 {
     uint8_t room[1 + PHONETIC_MAX] = {0xff}; /* no stem begins so, and then has capitals */
     struct bytes key = bytes_view(room, 1 + word_sound(word, room + 1));
-    return key.len == 1 ? NULL : stem_named(t, key, makes);
+    return key.len == 1 ? NULL : text__stem_named(t, key, makes);
 }
 
 struct bytes text__stem(const struct text *t, const struct language *l, struct bytes word)
@@ -143,7 +143,8 @@ static struct term *stem_in(struct text *t, const struct language *l, const stru
                             bool makes)
 {
     struct bytes key = text__stem(t, l, term_text(word));
-    return key.len == 0 || bytes_equal(key, term_text(word)) ? NULL : stem_named(t, key, makes);
+    return key.len == 0 || bytes_equal(key, term_text(word)) ? NULL
+                                                             : text__stem_named(t, key, makes);
 }
 
 struct term *text__foreign_stem(struct text *t, const struct term *word, bool makes)

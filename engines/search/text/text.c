@@ -53,6 +53,7 @@ struct text *text_new(const struct text_opts *opts)
         uint32_t len = word_fold(opts->stop_words[i], folded);
         if (len != 0) text__add_stop(t, bytes_view(folded, len));
     }
+    text__sign(t);
     return t;
 }
 
@@ -296,25 +297,31 @@ static uint32_t countable(uint64_t n)
     return n < INT32_MAX ? (uint32_t)n : INT32_MAX;
 }
 
+struct chunk *text__enter(struct text *t, uint32_t doc, uint32_t words)
+{
+    struct chunk *c = chunk_of(t, doc);
+    uint32_t i = doc % WINDOW_DOCS;
+    assert((c->live[i / 64] >> i % 64 & 1) == 0); /* documents come once */
+    c->live[i / 64] |= UINT64_C(1) << i % 64;
+    c->words[i] = words;
+    c->count++;
+    t->docs++;
+    t->words_total += c->words[i];
+    t->end = doc + 1;
+    return c;
+}
+
 void text__close(struct text *t)
 {
     struct open_doc *o = &t->open;
     if (o->doc == NO_DOC) return;
-    struct chunk *c = chunk_of(t, o->doc);
-    uint32_t i = o->doc % WINDOW_DOCS;
-    assert((c->live[i / 64] >> i % 64 & 1) == 0); /* documents come once */
-    c->live[i / 64] |= UINT64_C(1) << i % 64;
-    c->words[i] = countable(o->words);
-    c->count++;
-    t->docs++;
-    t->words_total += c->words[i];
-    t->end = o->doc + 1;
+    struct chunk *c = text__enter(t, o->doc, countable(o->words));
     uint64_t most = 0;
     for (const struct entry *e = o->entries; e < o->entries + o->entries_count; e++) {
         __builtin_prefetch((void *)((uintptr_t)e->term->in.tail + e->term->in.tail_len), 1);
         most = e->tf > most ? e->tf : most;
     }
-    c->most[i] = most < UINT16_MAX ? (uint16_t)most : UINT16_MAX;
+    c->most[o->doc % WINDOW_DOCS] = most < UINT16_MAX ? (uint16_t)most : UINT16_MAX;
     struct buf places;
     buf_init(&places, MEM_ENGINE);
     for (uint32_t k = 0; k < o->entries_count; k++) {
@@ -347,9 +354,16 @@ void text__mark_dirty(struct text *t, struct term *term)
     term->dirty = true;
 }
 
+/* While a text is loaded, a term has only the postings that have been read so far. */
+static bool lacks(const struct text *t, const struct term *term, uint32_t doc)
+{
+    return unlikely(t->is_loaded) &&
+           (term == NULL || (term->removed != doc && (term->live == 0 || term->in.last < doc)));
+}
+
 static void uncount(struct text *t, struct term *term, uint32_t doc)
 {
-    if (term->removed == doc) return;
+    if (term->removed == doc || lacks(t, term, doc)) return;
     term->removed = doc;
     assert(term->live != 0);
     t->terms -= --term->live == 0;
@@ -379,10 +393,10 @@ void text_remove(struct text *t, uint32_t doc, uint32_t field, struct bytes was)
     words_begin(&words, was, WORDS_OF_DOCUMENT);
     while (words_next(&words, &word)) {
         struct term *term = text__find_word(t, word.text);
-        assert(term != NULL); /* it was put */
-        if (term->stop) continue;
+        assert(term != NULL || t->is_loaded);
+        if (term == NULL || term->stop) continue;
+        t->figures.places -= !t->no_offsets && !lacks(t, term, doc);
         uncount(t, term, doc);
-        t->figures.places -= !t->no_offsets;
         struct term *stem = !stems               ? NULL
                             : t->foreign != NULL ? text__foreign_stem(t, term, false)
                                                  : term->stem;
@@ -398,19 +412,10 @@ static bool clean_block(struct text *t)
 {
     const struct postings *in = &t->cleaned->in;
     uint32_t block = t->cleaned_blocks++;
-    UNINITIALIZED struct run run;
-    UNINITIALIZED uint64_t low[BLOCK_DOCS], high[BLOCK_DOCS];
-    UNINITIALIZED uint32_t places[BLOCK_DOCS];
-    postings_read(in, block, &run);
-    postings_read_fields(in, block, false, low);
-    postings_read_fields(in, block, true, high);
-    postings_read_places(in, block, places);
-    for (uint32_t i = 0; i < run.count; i++) {
-        struct posting p = {
-            .doc = run.docs[i], .tf = run.tfs[i], .fields = (field_bits)high[i] << 64 | low[i]};
-        p.places = postings_places(in, block, places[i]);
-        if (text__live(t, p.doc)) add_posting(t, &t->fresh, &p);
-    }
+    UNINITIALIZED struct posting all[BLOCK_DOCS];
+    uint32_t count = postings_read_whole(in, block, all);
+    for (uint32_t i = 0; i < count; i++)
+        if (text__live(t, all[i].doc)) add_posting(t, &t->fresh, &all[i]);
     return t->cleaned_blocks == postings_blocks(in);
 }
 
@@ -440,6 +445,8 @@ static bool clean_step(struct text *t)
     if (term->pins != 0 && (term->live == 0 || t->cleaned_blocks + 1 >= postings_blocks(&term->in)))
         return false;
     if (term->live != 0 && !clean_block(t)) return true;
+    /* Postings that were loaded from a forged file name documents that never had the word. */
+    if (unlikely(term->live > t->fresh.docs)) term->live = t->fresh.docs;
     t->cleaned = NULL;
     term->dirty = false;
     if (term->live == 0) {

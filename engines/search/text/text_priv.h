@@ -91,7 +91,10 @@ struct text {
     double k1, b;
     struct recent_words *recent;  /* NULL until a pattern is counted. */
     struct expansion *expansions; /* The patterns of running queries. */
-    uint32_t end;                 /* All complete documents have lower numbers. */
+    uint64_t signature;           /* saved.h */
+    uint64_t renumbered; /* saved.c: so many documents have been, whether they are live or not. */
+    bool is_loaded;      /* Some of its postings may have been loaded, not computed. */
+    uint32_t end;        /* All complete documents have lower numbers. */
 };
 
 /* ---- terms.c */
@@ -101,6 +104,7 @@ struct term *text__word(struct text *t, struct bytes word, uint64_t hash);
 void text__add_stop(struct text *t, struct bytes word);
 struct term *text__find_word(const struct text *t, struct bytes word);
 struct term *text__find_stem(const struct text *t, struct bytes stem);
+struct term *text__stem_named(struct text *t, struct bytes stem, bool makes);
 /* Where the word is counted beside itself, made if need be; NULL: nowhere. */
 struct term *text__stem_of(struct text *t, struct term *word);
 /* Returns the language of that name, or the index's own if the name is unknown. The first call sets the index's own. */
@@ -224,8 +228,15 @@ void text__tell_expansions(struct text *t, struct term *word, const struct posti
 struct part *text__phrase(struct text *t, const struct text_term *q, const struct asked *asked,
                           struct counts *counts, const struct worth *worth);
 
+/* ---- saved.c */
+
+/* Computes the signature, while the text has only its stop words. */
+void text__sign(struct text *t);
+
 /* ---- text.c */
 
+/* Counts a new document with so many words, and returns its chunk. */
+struct chunk *text__enter(struct text *t, uint32_t doc, uint32_t words);
 /* The document that is being put becomes visible. */
 void text__close(struct text *t);
 /* text_work() will look at it. */

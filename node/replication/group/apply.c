@@ -5,6 +5,7 @@
  * The shards stop reading at any other group (FLUSHALL, an index definition, a script over
  * several slots). When all have reached it, worker 0 pauses the shards and applies it to all of
  * them. */
+#include "engines/search/loading.h"
 #include "node/dispatch/ask.h"
 #include "node/replication/group/replica.h"
 #include "shard/base/log.h"
@@ -528,6 +529,17 @@ void flow__apply_clear(struct worker *w)
     on_all_shards(w, clear_shard, 0);
 }
 
+void flow__apply_tell_loading(bool on)
+{
+    assert(workers_are_paused());
+    for (uint32_t i = 0; i < node.shards; i++) {
+        struct shard *s = &node.workers[i]->shard;
+        struct slab *own = slab_use(s->slab);
+        search_set_loading(s, on);
+        (void)slab_use(own);
+    }
+}
+
 void flow__apply_begin(struct worker *w)
 {
     assert(flow_replica.stage == REPLICA_PLANNED && appliers[0].readers[0].block == NULL);
@@ -552,7 +564,9 @@ void flow__apply_begin(struct worker *w)
             appliers[__builtin_ctzll(left)].readers[i] =
                 (struct reader){.block = in->newest, .written = plan->start.offset[i]};
     }
-    if (plan->kind == FLOW_FULL) flow__apply_clear(w);
+    if (plan->kind != FLOW_FULL) return;
+    flow__apply_clear(w);
+    flow__apply_tell_loading(true);
 }
 
 bool flow__apply_loaded(void)
@@ -584,4 +598,5 @@ void flow__apply_end(void)
                 leave_block(&appliers[shard].readers[i], i);
         buf_free(&appliers[shard].args);
     }
+    if (flows.loading) flow__apply_tell_loading(false);
 }

@@ -97,6 +97,7 @@ static void end_loading(uint64_t now_ms)
 {
     assert(flows.loading && flows.stream == flow_replica.plan.start.stream);
     flows.loading = false;
+    flow__apply_tell_loading(false);
     flow__log_positions();
     log_notice("flow", "the copy is complete after %.1f{seconds} s",
                (double)(now_ms - session.since_ms) / 1000);

@@ -67,7 +67,9 @@ void flow__replica_fail(const char *why); /* Ends the session. Any worker may ca
 /* Starts applying according to flow_replica.plan. Call it in a pause. */
 void flow__apply_begin(struct worker *w);
 void flow__apply_clear(struct worker *w); /* Drops all data. Call it in a pause. */
-void flow__apply_end(void);               /* Frees the queues. Call it in a pause. */
+/* Tells the search engine whether a full copy is being loaded. Call it in a pause. */
+void flow__apply_tell_loading(bool on);
+void flow__apply_end(void); /* Frees the queues. Call it in a pause. */
 /* Moves in->partial into the queue as a block. */
 void flow__apply_queue(struct flow_inlet *in, enum flow_type type);
 void flow__apply_iteration(struct flow_worker *fw);

@@ -24,7 +24,8 @@ struct replica {
     enum replica_state state;
     char host[ROLE_HOST_BYTES];
     uint32_t port;
-    bool takes_eof, takes_psync2, is_moon, rdb_only, no_keys; /* Options set by REPLCONF. */
+    bool takes_eof, takes_psync2, is_moon, takes_words, rdb_only,
+        no_keys;   /* Options set by REPLCONF. */
     bool old_sync; /* The replica used SYNC, so it never acknowledges. */
     /* The reply to PSYNC, and the snapshot's length line, were sent. */
     bool told_offset, told_length;

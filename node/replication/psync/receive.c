@@ -4,6 +4,7 @@
 #include <errno.h>
 #include <unistd.h>
 
+#include "engines/search/loading.h"
 #include "node/config/config.h"
 #include "node/persistence/dump_record.h"
 #include "node/persistence/notes.h"
@@ -30,7 +31,8 @@ struct receiver {
     struct staged_batch *batch[SHARDS_MAX];
     /* Function libraries and engine records, kept as RDB strings until the swap. */
     struct buf libraries, records;
-    struct buf commands; /* The commands of RDB_COMMANDS entries, kept until the swap. */
+    struct segment *words; /* The saved words of search indexes, which bypass the WAL. */
+    struct buf commands;   /* The commands of RDB_COMMANDS entries, kept until the swap. */
     uint64_t keys;
 };
 
@@ -146,10 +148,24 @@ static bool take_key(struct receiver *r)
     return wait_for_shards(r, node.shards * (large ? 1 : BATCHES_PER_SHARD));
 }
 
+static void take_record(struct receiver *r, struct bytes field)
+{
+    struct journal_record record;
+    struct bytes *args;
+    bool are_words = false;
+    if (dump_record_read(field, &record, &args)) {
+        const struct engine_record u = {
+            .kind = record.opcode, .db = record.db, .args = args, .argc = record.argc};
+        are_words = search_collect_words(&r->words, record.engine, &u);
+        mem_free(MEM_NODE, args, record.argc * sizeof *args + 1);
+    }
+    if (!are_words) rdb_add_text(&r->records, field);
+}
+
 static bool take_about(struct receiver *r)
 {
     int64_t db;
-    if (bytes_is(r->file.key, DUMP_RECORD)) rdb_add_text(&r->records, r->file.value);
+    if (bytes_is(r->file.key, DUMP_RECORD)) take_record(r, r->file.value);
     if (!bytes_is(r->file.key, "repl-stream-db") || !num_parse_i64(r->file.value, &db)) return true;
     r->u->db = (uint8_t)(db < 0 ? 0 : db);
     return db < config.databases ||
@@ -232,9 +248,19 @@ static bool load_commands(struct worker *w, struct bytes commands)
     return rc != RC_NOMEM;
 }
 
+static void offer_words(struct worker *w, struct receiver *r)
+{
+    search_offer_words(&r->words, &w->shard);
+    for (uint32_t i = 0; i < node.shards; i++) {
+        struct slab *own = slab_use(w->cross.shard[i]->slab);
+        search_set_loading(w->cross.shard[i], false);
+        (void)slab_use(own);
+    }
+}
+
 static enum job_result finish(struct worker *w, struct upstream *u, void *arg)
 {
-    const struct receiver *r = arg;
+    struct receiver *r = arg;
     assert(atomic_load(&r->load.batches) == 0 && atomic_load(&r->load.rc) == RC_OK);
     if (!apply_has_room()) return JOB_LATER;
     assert(node.load.syncs && backlog.relays);
@@ -243,6 +269,7 @@ static enum job_result finish(struct worker *w, struct upstream *u, void *arg)
     bool ok = staging_drop_old(w) == RC_OK && load_each(w, &r->records, wal_load_record) &&
               load_each(w, &r->libraries, load_library) && staging_swap_in(w) == RC_OK &&
               load_commands(w, buf_bytes(&r->commands));
+    if (ok && r->words != NULL) offer_words(w, r);
     cross_tx_end(&w->cross);
     backlog_lock();
     backlog_restart(ok ? u->id : NULL, ok ? u->offset : 0);
@@ -283,6 +310,7 @@ bool upstream_load(struct upstream *u)
     rdb_in_free(&r.in);
     buf_free(&r.libraries);
     buf_free(&r.records);
+    search_discard_words(&r.words);
     buf_free(&r.commands);
     return ok;
 }

@@ -107,6 +107,7 @@ static bool take_option(struct call *c, struct replica *r, struct bytes name, st
         r->takes_eof |= bytes_is(value, "eof");
         r->takes_psync2 |= bytes_is(value, "psync2");
         r->is_moon |= bytes_is(value, "moon");
+        r->takes_words |= bytes_is(value, "moon-words");
     } else if (bytes_is(name, "rdb-only")) {
         r->rdb_only = bytes_is(value, "1");
     } else if (bytes_is(name, "rdb-filter-only")) {

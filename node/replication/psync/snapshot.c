@@ -100,11 +100,11 @@ static bool save_piece(struct snap_out *to, struct buf *out, int32_t *db, struct
 
 /* ---- the dump_sink callbacks */
 
-static void on_begin(struct buf *about, struct snap_dump *formats)
+static bool on_begin(struct buf *about, struct snap_dump *formats)
 {
     assert(workers_are_paused());
     char db[NUM_I64_TEXT_MAX];
-    bool followed = false;
+    bool followed = false, with_words = true;
     dispatch_flush_feed();
     backlog_lock();
     assert(snapshot.runs && snapshot.ring.end == 0 && first_in(REPLICA_COPIES) == NULL);
@@ -120,6 +120,7 @@ static void on_begin(struct buf *about, struct snap_dump *formats)
         r->sent = backlog.ring.end;
         r->heard_ms = replication_now_ms();
         followed |= !r->rdb_only;
+        with_words &= r->takes_words;
     }
     rdb_save_about(about, "repl-stream-db", bytes_view(db, num_format_u64(db, backlog.db)));
     backlog_unlock();
@@ -129,6 +130,7 @@ static void on_begin(struct buf *about, struct snap_dump *formats)
         formats[i].out.wants = wants;
         formats[i].out.piece = save_piece;
     }
+    return with_words;
 }
 
 static void tell_readers(const char *failure)

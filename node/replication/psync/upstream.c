@@ -147,7 +147,7 @@ static bool introduce(struct upstream *u)
     return offer(u, "listening-port", port) &&
            (u->opts.announce_ip[0] == 0 || offer(u, "ip-address", u->opts.announce_ip)) &&
            offer(u, "capa", "eof") && offer(u, "capa", "psync2") && offer(u, "capa", "moon") &&
-           offer(u, "version", "9.0.0");
+           offer(u, "capa", "moon-words") && offer(u, "version", "9.0.0");
 }
 
 /* A job that reads the position to continue from. If this node was a primary, its last in-flight

@@ -1,0 +1,114 @@
+/* engines/search/index/saved.h: the words of an index in checkpoints, dumps and full syncs
+ * (docs/internals/formats/words.md).
+ *
+ * What one shard has saved of one index is a segment, which travels in pieces. saving.c writes the
+ * pieces, segments.c collects them, and restore.c fills an index from them. All of it runs on the
+ * thread that holds the shard, unless it says otherwise. */
+#ifndef MOON_SEARCH_INDEX_SAVED_H
+#define MOON_SEARCH_INDEX_SAVED_H
+
+#include "engines/search/index/index.h"
+#include "engines/search/text/saved.h"
+#include "shard/engine.h"
+
+struct shard;
+
+#define WORDS_VERSION 1
+
+enum { WORDS_ARG_NUMBER, WORDS_ARG_INDEX, WORDS_ARG_HEAD, WORDS_ARG_BODY, WORDS_ARGS };
+enum piece_kind { PIECE_TERMS, PIECE_DOCS, PIECE_LAST_DOCS };
+
+struct __attribute__((packed)) piece_head {
+    uint8_t version, kind;
+    uint16_t shard, shards; /* The writer, and how many shards its node had. */
+    uint32_t number;        /* It counts the pieces of the segment from 0. */
+    uint64_t segment;       /* An arbitrary id. */
+    uint64_t signature;     /* text_signature() */
+    uint64_t catalog;       /* The writer's number of changes to its definitions. */
+    uint32_t crc;           /* It covers the fields before it and the body. */
+};
+uint32_t piece_crc(const struct piece_head *head, struct bytes body);
+
+/* ---- saving.c */
+
+struct words_saving {
+    struct index *ix; /* NULL between two indexes. */
+    struct text_saving terms;
+    struct piece_head head;
+    uint16_t slot;
+    uint32_t next_doc;
+};
+void words_freeze(struct engine_state *e, bool on);
+/* Puts up to one piece. Returns false if all are out. */
+bool words_save(struct engine_state *e, engine_put *put, void *to);
+/* The index has been built. Asks for a checkpoint if a restart would repeat much of that work. */
+void words_note_built(struct index *ix);
+void words_stop_saving(struct engine_state *e);
+/* A hash of all values that decide a document's postings. */
+uint64_t words_fingerprint(const struct definition *def, const struct values *v);
+
+/* ---- segments.c */
+
+struct piece {
+    struct piece *next;
+    struct buf bytes;
+};
+struct pieces {
+    struct piece *first, *last;
+};
+struct piece *pieces_add(struct pieces *list);
+void pieces_drop_first(struct pieces *list);
+
+struct segment {
+    struct segment *older, *newer;
+    const void *node;
+    uint64_t serial;
+    uint8_t db;
+    struct buf index;
+    struct piece_head head; /* That of the latest piece. */
+    bool is_damaged;
+    struct pieces terms, docs;
+    uint64_t bytes;
+    /* These have a bit for each shard: one that may need it, and one that has not seen it yet. */
+    _Atomic uint64_t readers;
+    uint64_t unseen;
+};
+/* Takes a WAL record with a piece. */
+void segments_apply(struct engine_state *e, const struct engine_record *u);
+/* Gives the segments that have arrived to their indexes. With `is_last`, no more will come. */
+void segments_notice(struct engine_state *e, bool is_last);
+/* Returns true if the segment has all its pieces. It then changes no more. */
+bool segment_is_whole(const struct segment *g);
+/* Returns true if no other shard still reads it, so that its pieces may be dropped. */
+bool segment_is_mine(const struct segment *g, const struct shard *s);
+/* The shard needs it no more. Returns true if it must be called again, to free more of it. */
+bool segment_release(struct segment *g, const struct shard *s);
+
+/* ---- restore.c */
+
+struct saved_doc {
+    uint64_t fingerprint;
+    uint32_t number;
+    int64_t written_us;
+    struct text_length length;
+};
+
+/* Takes a document off the front of a piece. Its number is at least *behind, which then moves past
+ * it. Returns false if the bytes are damaged. */
+MUST_CHECK bool saved_doc_take(struct bytes *from, uint64_t *behind, struct saved_doc *doc,
+                               struct bytes *key);
+
+/* From now on the index only notes the keys of its documents, until the node has loaded. */
+void restore_add(struct index *ix, struct segment *g);
+/* The index replaces one that may be waiting. */
+void restore_inherit(struct index *ix, struct index *old);
+bool restore_waits(const struct index *ix);
+/* True while the index takes no new words. The key is then noted, and indexed afterwards. */
+bool restore_defers(struct index *ix, const struct db_key *key);
+/* Works until that time. Returns true when ix->restore is gone. */
+bool restore_work(struct index *ix, uint64_t until);
+double restore_progress(const struct index *ix);
+/* Frees a part of ix->restore. Returns true if there is more. */
+bool restore_free_some(struct index *ix);
+
+#endif
