@@ -19,6 +19,20 @@ struct doc_window {
     const uint64_t *scored; /* Likewise, those whose scores matter. The others may score too low. */
 };
 
+/* Takes the runs of words that a part has matched. A place is the number of a TEXT field times 2^32,
+ * plus a position in that field. */
+struct spans {
+    uint32_t from, to; /* The documents that are wanted, up to but without `to`. */
+    const uint64_t
+        *docs; /* If it is not NULL, only those with a bit here. They are of one window. */
+    void (*add)(struct spans *s, uint32_t doc, uint64_t place, uint32_t words);
+};
+static inline bool spans_want(const struct spans *s, uint32_t doc)
+{
+    return doc >= s->from && doc < s->to &&
+           (s->docs == NULL || (s->docs[doc % WINDOW_DOCS / 64] >> doc % 64 & 1) != 0);
+}
+
 /* A part of a query that knows documents itself: a word, a tag, a range of numbers. Its state begins with this. */
 struct part {
     const struct part_ops *ops;
@@ -42,6 +56,8 @@ struct part_ops {
     /* For each 64 documents of a window, adds to `most` at least what look() would add to the score
      * of any of them. It is called before look(). A part without it adds no scores. */
     void (*bound)(struct part *p, uint32_t base, double *most);
+    /* Reports where it has matched, in the window of the last look(). Every part of a text has it. */
+    void (*spans)(struct part *p, struct spans *out);
 };
 
 static inline bool part_prepare(struct part *p, uint64_t *bytes)

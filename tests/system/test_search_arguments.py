@@ -48,6 +48,12 @@ def test_a_number_from_a_parameter_may_have_a_sign(c):
         assert words in refusal(c, "FT.SEARCH", "i", query, "PARAMS", 4, "w", "ten", "i", "-inf"), query
 
 
+def test_a_comparison_ends_at_the_next_operator(c):
+    make(c, "NUMERIC", 0, 1, 2, 3)
+    for query, expected in [("(@f>=2)", [2, 3]), ("@f==0|@f==3", [0, 3]), ("(@f>0)(@f<1e0|@f!=2)", [1, 3]), ("-(@f<3)", [3]), ("@f>2=>{$weight: 2}", [3])]:
+        assert found(c, query) == expected, query
+
+
 def test_a_tag_is_made_of_words_quoted_texts_and_parameters(c):
     make(c, "TAG", "dark blue", "-40", "a:b-c", "C:\\temp", "O'Neil", 'say "hi"')
     for query, expected in [("{$a $b}", [0]), ("{dark $b | -40}", [0, 1]), ('{"dark" blue}', [0]), ('{"a:b"*}', [2]), ('{*"b-c"}', [2]),
@@ -55,6 +61,31 @@ def test_a_tag_is_made_of_words_quoted_texts_and_parameters(c):
         assert found(c, "@f:" + query, "PARAMS", 4, "a", "dark", "b", "blue") == expected, query
     for query in ["{a-b}", '{"a"b}', "{}", "{*}", "{a* b}"]:
         assert "Syntax error" in refusal(c, "FT.SEARCH", "i", "@f:" + query), query
+
+
+def test_two_apostrophes_are_the_empty_tag_only_with_indexempty(c):
+    make(c, "TAG", "''", "", "''s", "other")
+    for query, expected in [("{''}", [0]), ("{ '' | other}", [0, 3]), ("{''*}", [0, 2]), ("{*''}", [0]), ("{''''}", [])]:
+        assert found(c, "@f:" + query) == expected, query
+    c.call("FT.DROPINDEX", "i")
+    make(c, "TAG INDEXEMPTY")
+    for query, expected in [("{''}", [1]), ("{''*}", [0, 2]), (r"{\'\'}", [0]), ("{\"''\"}", [0])]:
+        assert found(c, "@f:" + query) == expected, query
+
+
+def test_the_scores_of_documents_rank_a_query_without_words(c):
+    c.call("FT.CREATE", "i", "SCORE_FIELD", "boost", "SCHEMA", "t", "TEXT", "g", "TAG")
+    c.pipeline([("HSET", i, "t", "moon", "g", "x", "boost", boost) for i, boost in enumerate([0.25, 0.75, 0.5])])
+    for query, *more in [["*"], ["@g:{x}"], ["-sun"], ["*", "FILTER", "@t:moon"], ["*", "SCORER", "TFIDF"]]:
+        assert c.call("FT.SEARCH", "i", query, "NOCONTENT", "WITHSCORES", *more) == [3, b"1", b"0.75", b"2", b"0.5", b"0", b"0.25"], query
+    assert c.call("FT.SEARCH", "i", "*", "NOCONTENT", "WITHSCORES", "EXPLAINSCORE")[2] == [b"0.75", b"Document's score is 0.75"]
+    assert column(c, "ADDSCORES SORTBY 1 @__score", "__score") == [b"0.25", b"0.5", b"0.75"]
+
+
+def test_highlight_takes_a_field_by_either_name(c):
+    make(c, "AS title TEXT", "red moon")
+    for name in ("f", "title"):
+        assert c.call("FT.SEARCH", "i", "moon", "HIGHLIGHT", "FIELDS", 1, name)[2] == [b"f", b"red <b>moon</b>"]
 
 
 def test_control_characters_and_idle_backslashes_separate_words(c):
@@ -111,11 +142,11 @@ def test_the_settings_alone_bound_limit(c):
         c.call("CONFIG", "SET", "search-max-search-results", 1000000, "search-max-aggregate-results", -1)
 
 
-def test_a_descending_order_is_the_ascending_one_reversed(c):
+def test_equal_hits_keep_the_order_of_their_writing_in_both_directions(c):
     make(c, "NUMERIC", *[i % 3 for i in range(300)])
     up, down = (c.call("FT.SEARCH", "i", "*", "NOCONTENT", "SORTBY", "f", way, "LIMIT", 0, 300)[1:] for way in ("ASC", "DESC"))
     pages = [key for at in range(0, 300, 7) for key in c.call("FT.SEARCH", "i", "*", "NOCONTENT", "SORTBY", "f", "DESC", "LIMIT", at, 7)[1:]]
-    assert pages == down == up[::-1]
+    assert pages == down == up[200:] + up[100:200] + up[:100]
 
 
 def test_sortby_leaves_the_fields_of_a_hash_as_they_are(c):

@@ -772,18 +772,31 @@ static void join_count(struct call *c, void *arg, const struct bytes *parts, uin
     match_join_counts(c, &s->a.query, part, count, counted, s);
 }
 
-/* As FT.SEARCH asks, with what makes the query: its text, parameters and syntax. */
+/* Writes an option with a number and a list. Returns how many arguments those are. */
+static uint32_t put_option(struct bytes *to, const char *name, uint32_t number, struct args list,
+                           struct arena *arena)
+{
+    char text[NUM_I64_TEXT_MAX];
+    to[0] = bytes_of(name);
+    to[1] = copy_bytes(bytes_view(text, num_format_u64(text, number)), arena);
+    if (list.count > 0) memcpy(to + 2, list.v, list.count * sizeof *to);
+    return 2 + list.count;
+}
+
+/* As FT.SEARCH asks, with the options that decide what the words of the query are. */
 static void ask_count(struct call *c, struct result *s)
 {
     struct buf question;
-    const struct args *params = &s->a.find.params;
-    char number[NUM_I64_TEXT_MAX];
-    uint32_t argc = 5 + params->count;
-    struct bytes *argv = arena_alloc(&s->arena, (argc + 6) * sizeof *argv);
+    const struct find *f = &s->a.find;
+    uint32_t argc = 3;
+    struct bytes *argv =
+        arena_alloc(&s->arena, (f->params.count + f->fields.count + 16) * sizeof *argv);
     memcpy(argv, s->argv, 3 * sizeof *argv);
-    argv[3] = BYTES_LIT("PARAMS");
-    argv[4] = bytes_view(number, num_format_u64(number, params->count));
-    if (params->count > 0) memcpy(argv + 5, params->v, params->count * sizeof *argv);
+    argc += put_option(argv + argc, "PARAMS", f->params.count, f->params, &s->arena);
+    argc += put_option(argv + argc, "INFIELDS", f->fields.count, f->fields, &s->arena);
+    if (f->slop >= 0)
+        argc += put_option(argv + argc, "SLOP", (uint32_t)f->slop, (struct args){0}, &s->arena);
+    if (f->in_order) argv[argc++] = BYTES_LIT("INORDER");
     if (s->a.find.verbatim) argv[argc++] = BYTES_LIT("VERBATIM");
     if (s->a.find.lenient) argv[argc++] = BYTES_LIT("LENIENT");
     if (s->a.find.language.len > 0) argv[argc++] = BYTES_LIT("LANGUAGE");

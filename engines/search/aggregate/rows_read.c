@@ -413,6 +413,8 @@ static bool read_step(struct parser *p, struct args *v)
         return true;
     }
     if (args_word(v, "WITHSORTKEYS")) return a->find.with_sort_keys = true;
+    if (find_next_narrows(v)) /* read_query() has taken its value. */
+        return find_read_narrowing(&(struct find){0}, v, p->arena, p->why);
     if (args_word(v, "NOCONTENT")) return a->find.no_content = true;
     if (args_word(v, FUSED_KEYS)) return read_fused_keys(p, v);
     if (args_next_is(v, "RETURN") || args_next_is(v, "HIGHLIGHT") || args_next_is(v, "SUMMARIZE")) {
@@ -444,6 +446,11 @@ static bool read_query(struct aggregate *a, struct args v, struct arena *arena, 
             (args_next_is(&v, "LANGUAGE") && v.at + 1 < v.count &&
              text_knows_language(v.v[v.at + 1]))) {
             if (!find_read_common(&a->find, &v, why, &took)) return false;
+        } else if (find_next_narrows(&v)) {
+            if (!find_read_narrowing(&a->find, &v, arena, why)) return false;
+        } else if (args_word(&v, "REDUCE")) {
+            v.at += args_left(&v);
+            if (!args_list(&v, &list)) continue;
         } else if (!args_any_word(&v, lists, COUNT_OF(lists))) {
             v.at += args_next_is(&v, "AS") ? 2 : 1;
         } else if (!args_list(&v, &list)) {

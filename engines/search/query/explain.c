@@ -86,7 +86,7 @@ static void write_nodes(struct writer *w, const struct node *n)
 {
     for (; n != NULL; n = n->next) {
         if (n->kind == NODE_AND)
-            write_group(w, "INTERSECT", n->kids);
+            write_group(w, n->has_slop ? "INTERSECT NEAR" : "INTERSECT", n->kids);
         else if (n->kind == NODE_OR)
             write_group(w, "UNION", n->kids);
         else if (n->kind == NODE_NOT)

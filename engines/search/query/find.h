@@ -31,13 +31,13 @@ struct shown { /* a field of the reply */
 struct find {
     struct bytes index, text;
     bool no_content, with_scores, with_sort_keys, with_payloads, verbatim, no_stop_words;
-    bool has_return, in_order, has_slop, has_sparse, descending;
+    bool has_return, in_order, has_sparse, descending;
     bool has_as_of, has_limit, lenient, without_count;
     bool explains_score, with_raw_ids;
     bool by_hamming; /* SCORER HAMMING, which compares the documents' payloads with `payload` */
     struct bytes payload;
     int64_t as_of_ms;
-    int32_t slop;
+    int32_t slop;           /* -1 means any. */
     uint32_t offset, count; /* LIMIT */
     struct bytes sort_by;   /* len 0: by score */
     struct args returns, params, fields;
@@ -64,6 +64,10 @@ MUST_CHECK bool find_read_option(struct find *f, struct args *a, struct arena *a
 struct args params_with(struct args params, struct bytes value, struct arena *arena);
 /* Options that FT.AGGREGATE has, too. */
 MUST_CHECK bool find_read_common(struct find *f, struct args *a, struct buf *why, bool *took);
+/* It also has those that narrow what the query matches: INFIELDS, INKEYS, INORDER, NOSTOPWORDS and SLOP. */
+bool find_next_narrows(const struct args *a);
+MUST_CHECK bool find_read_narrowing(struct find *f, struct args *a, struct arena *arena,
+                                    struct buf *why);
 /* A copy of the arguments, in which the default dialect is named if it matters: shards of other nodes have their own settings. */
 struct bytes *find_copy_args(const struct bytes *argv, uint32_t *argc, struct arena *arena);
 /* Reads the two numbers of LIMIT. Larger ones than this, which no index reaches, are read as it. */
@@ -148,6 +152,8 @@ struct explaining {
     const struct query *query;
     struct figures *figures;
 };
+/* Returns how the query is scored over this index. */
+enum text_scoring scoring_over(const struct definition *d, const struct query *q);
 /* Appends the explanation of a document's score as a RESP value. */
 void score_explain(const struct explaining *e, const struct doc *doc, struct buf *out);
 double score_by_hamming(const struct index *ix, const struct doc *doc, struct bytes payload,

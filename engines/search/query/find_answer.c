@@ -285,13 +285,13 @@ static double number_of(struct finding *f, const struct doc *doc, const struct h
     return num_parse_double(text_of(f, doc), &v) ? v : (double)NAN;
 }
 
-/* Later documents lose ties, except in a descending order. Sparse vectors are nearer the more they score; dense ones are never skipped. */
+/* Later documents lose ties. Sparse vectors are nearer the more they score; dense ones are never skipped. */
 static void raise_bar(struct finding *f)
 {
     enum order_by by = f->hits.order.by;
     if (!f->hits.full) return;
     if (by == BY_SCORE || by == BY_DISTANCE) match_skip_up_to(f->match, f->hits.worst.score);
-    if (by == BY_NUMBER) match_set_bar(f->match, f->hits.worst.number, f->hits.order.descending);
+    if (by == BY_NUMBER) match_set_bar(f->match, f->hits.worst.number, false);
 }
 
 HOT_INLINE struct hit hit_of(struct finding *f, const struct doc *doc, double score,

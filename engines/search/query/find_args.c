@@ -1,4 +1,5 @@
 #include "engines/search/query/find.h"
+#include "engines/search/query/proximity.h"
 #include "engines/search/question.h"
 #include "engines/temporal/temporal.h"
 
@@ -98,8 +99,6 @@ static bool read_flag(struct find *f, struct args *a)
         {"EXPLAINSCORE", offsetof(struct find, explains_score)},
         {"WITHRAWIDS", offsetof(struct find, with_raw_ids)},
         {"VERBATIM", offsetof(struct find, verbatim)},
-        {"NOSTOPWORDS", offsetof(struct find, no_stop_words)},
-        {"INORDER", offsetof(struct find, in_order)},
     };
     for (uint32_t i = 0; i < COUNT_OF(flags); i++)
         if (args_word(a, flags[i].word)) return *(bool *)((char *)f + flags[i].at) = true;
@@ -142,6 +141,23 @@ static bool read_keys(struct find *f, struct args *a, struct arena *arena, struc
     if (!read_list(a, &keys, why, "INKEYS")) return false;
     add_filter(f, arena, NODE_KEYS)->fields = keys;
     return true;
+}
+
+bool find_next_narrows(const struct args *a)
+{
+    static const char *const words[] = {"INFIELDS", "INKEYS", "INORDER", "NOSTOPWORDS", "SLOP"};
+    struct args ahead = *a;
+    return args_any_word(&ahead, words, COUNT_OF(words));
+}
+
+bool find_read_narrowing(struct find *f, struct args *a, struct arena *arena, struct buf *why)
+{
+    if (args_word(a, "INFIELDS")) return read_list(a, &f->fields, why, "INFIELDS");
+    if (args_word(a, "INKEYS")) return read_keys(f, a, arena, why);
+    if (args_word(a, "INORDER")) return f->in_order = true;
+    if (args_word(a, "NOSTOPWORDS")) return f->no_stop_words = true;
+    return (args_word(a, "SLOP") && args_u32(a, INT32_MAX, (uint32_t *)&f->slop)) ||
+           refuse(why, "SLOP requires a non negative integer");
 }
 
 /* Without effect on what is found; accepted because clients send them. */
@@ -243,8 +259,7 @@ bool find_read_option(struct find *f, struct args *a, struct arena *arena, struc
     if (args_word(a, "PAYLOAD"))
         return args_take(a, &f->payload) || refuse(why, "Bad arguments: Expected an argument");
     if (args_word(a, "SCORER")) return read_scorer(f, a, true, why);
-    if (args_word(a, "INKEYS")) return read_keys(f, a, arena, why);
-    if (args_word(a, "INFIELDS")) return read_list(a, &f->fields, why, "INFIELDS");
+    if (find_next_narrows(a)) return find_read_narrowing(f, a, arena, why);
     if (args_word(a, "RETURN")) {
         f->has_return = true;
         return read_list(a, &f->returns, why, "RETURN");
@@ -253,11 +268,6 @@ bool find_read_option(struct find *f, struct args *a, struct arena *arena, struc
         if (a->count - a->at < 2) return refuse(why, "SPARSE needs @field and a vector");
         a->at += 2;
         return f->has_sparse = true;
-    }
-    if (args_word(a, "SLOP")) {
-        f->has_slop = true;
-        return args_u32(a, INT32_MAX, (uint32_t *)&f->slop) ||
-               refuse(why, "SLOP requires a non negative integer");
     }
     bool took;
     if (!find_read_common(f, a, why, &took)) return false;
@@ -338,56 +348,31 @@ static struct node *wrap(struct arena *arena, struct node *root, struct node *fi
     struct node *all = arena_alloc(arena, sizeof *all);
     *all = (struct node){.kind = NODE_AND, .kids = root, .weight = 1, .slop = -1};
     root->next = filters;
+    root->is_narrowed = true;
     return all;
 }
 
-/* Words without a field of their own. */
-static void set_fields(struct node *n, const struct args *fields)
+static struct args common_names(struct args own, struct args allowed, struct arena *arena)
 {
-    for (; n != NULL; n = n->next) {
-        if (n->kind == NODE_WORD && n->fields.count == 0) n->fields = *fields;
-        set_fields(n->kids, fields);
+    struct bytes *both = arena_alloc(arena, own.count * sizeof *both);
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < own.count; i++) {
+        uint32_t at = 0;
+        while (at < allowed.count && !bytes_equal(allowed.v[at], own.v[i]))
+            at++;
+        if (at < allowed.count) both[count++] = own.v[i];
     }
+    return (struct args){.v = both, .count = count};
 }
 
-/* Words that have to stand near each other are a phrase in all their forms. */
-static void join_words(struct node *all, struct arena *arena)
-{
-    struct node *first = NULL;
-    size_t len = 0;
-    for (struct node *n = all->kids; n != NULL; n = n->next)
-        if (n->kind == NODE_WORD && n->term.how == TEXT_WORD) len += n->term.text.len + 1;
-    uint8_t *text = arena_alloc(arena, len + 1);
-    len = 0;
-    for (struct node **link = &all->kids; *link != NULL;) {
-        struct node *n = *link;
-        if (n->kind != NODE_WORD || n->term.how != TEXT_WORD) {
-            link = &n->next;
-            continue;
-        }
-        memcpy(text + len, n->term.text.data, n->term.text.len);
-        len += n->term.text.len;
-        text[len++] = ' ';
-        if (first == NULL) {
-            first = n;
-            link = &n->next;
-        } else {
-            *link = n->next;
-        }
-    }
-    if (first == NULL) return;
-    first->term = (struct text_term){.how = TEXT_PHRASE,
-                                     .text = bytes_view(text, len),
-                                     .slop = all->slop,
-                                     .in_order = all->in_order,
-                                     .stems = true};
-}
-
-static void join_all_words(struct node *n, struct arena *arena)
+/* INFIELDS also limits the words that name their own fields. */
+static void set_fields(struct node *n, struct args allowed, struct arena *arena)
 {
     for (; n != NULL; n = n->next) {
-        if (n->kind == NODE_AND && n->has_slop) join_words(n, arena);
-        join_all_words(n->kids, arena);
+        set_fields(n->kids, allowed, arena);
+        if (n->kind != NODE_WORD) continue;
+        n->fields = n->fields.count == 0 ? allowed : common_names(n->fields, allowed, arena);
+        n->has_no_fields = n->fields.count == 0;
     }
 }
 
@@ -403,6 +388,7 @@ static void set_exact(struct node *n)
 {
     for (; n != NULL; n = n->next) {
         if (n->kind == NODE_WORD && n->term.how == TEXT_WORD) n->term.how = TEXT_EXACT;
+        n->term.stems = false;
         set_exact(n->kids);
     }
 }
@@ -451,6 +437,7 @@ static bool add_filter_query(const struct find *f, struct query *q, struct arena
     struct query filter;
     if (!query_read(&filter, f->filter, syntax_of(f), f->params, arena, why)) return false;
     if (filter.knn.k > 0) return refuse(why, "KNN stands in the query, not in FILTER");
+    proximity_arrange(filter.root, &(struct find){.slop = -1}, arena);
     number_words_from(filter.root, q->words);
     filter.root->weight = 0;
     q->words += filter.words;
@@ -466,14 +453,9 @@ bool find_read_query(const struct find *f, struct query *q, struct arena *arena,
     q->keeps_stop_words = f->no_stop_words;
     if (search_settings.min_prefix > 1)
         drop_short_patterns(q->root, (size_t)search_settings.min_prefix);
-    if (f->fields.count > 0) set_fields(q->root, &f->fields);
-    if (f->has_slop || f->in_order) {
-        q->root->has_slop = true;
-        q->root->slop = f->slop;
-        q->root->in_order = f->in_order;
-    }
+    if (f->fields.count > 0) set_fields(q->root, f->fields, arena);
+    proximity_arrange(q->root, f, arena);
     if (f->filter.len > 0 && !add_filter_query(f, q, arena, why)) return false;
-    join_all_words(q->root, arena);
     if (f->language.len > 0) set_language(q->root, f->language);
     if (f->verbatim) set_exact(q->root);
     set_exact_in_nots(q->root);

@@ -47,9 +47,8 @@ int hit_compare(const struct hit *a, const struct hit *b, const struct order *o)
 {
     int order = by_value(a, b, o);
     if (order != 0) return order;
-    int tie = a->written_us != b->written_us ? (a->written_us > b->written_us ? 1 : -1)
-                                             : (a->place > b->place) - (a->place < b->place);
-    return o->descending ? -tie : tie;
+    return a->written_us != b->written_us ? (a->written_us > b->written_us ? 1 : -1)
+                                          : (a->place > b->place) - (a->place < b->place);
 }
 
 static int compare(const void *a, const void *b, void *order)

@@ -11,6 +11,7 @@
 #include "engines/search/query/figures.h"
 #include "engines/search/query/find.h"
 #include "engines/search/query/plan.h"
+#include "engines/search/query/proximity.h"
 #include "engines/search/query/prune.h"
 #include "engines/search/query/word_counts.h"
 #include "engines/search/vector/blob.h"
@@ -158,8 +159,9 @@ static bool open_leaf(struct match *m, struct node *n, struct buf *why)
             n->part = text_part(ix->text, &n->term, m->word_counts[n->number], &scorer);
         }
     } else if (n->kind == NODE_TAG) {
-        if (field_of(m, name, FIELD_TAG, &at) != NULL)
-            n->part = tags_part(ix->stores[at].tags, n->how, n->text);
+        const struct field *f = field_of(m, name, FIELD_TAG, &at);
+        if (f != NULL && f->knows_empty && n->may_mean_empty) n->text.len = 0;
+        if (f != NULL) n->part = tags_part(ix->stores[at].tags, n->how, n->text);
     } else if (n->kind == NODE_RANGE) {
         if (field_of(m, name, FIELD_NUMERIC, &at) != NULL)
             n->part = numbers_part(ix->stores[at].numbers, &n->range);
@@ -215,7 +217,7 @@ static bool is_ignored(const struct match *m, const struct node *n)
         return m->ix->text != NULL && !m->q->keeps_stop_words &&
                text_is_ignored(m->ix->text, &term);
     }
-    return (n->kind == NODE_NOT || n->kind == NODE_OPTIONAL) && n->kids == NULL;
+    return n->kids == NULL && (node_is_group(n) || n->kind == NODE_NOT || n->kind == NODE_OPTIONAL);
 }
 
 static bool open_node(struct match *m, struct node *n, struct buf *why)
@@ -230,12 +232,15 @@ static bool open_node(struct match *m, struct node *n, struct buf *why)
         struct node *kid = *link;
         kid->weight *= n->weight;
         if (!is_ignored(m, kid) && !open_node(m, kid, why)) return false;
+        /* Options only narrow a query, and an empty group behind `-` or `~` stands for no documents. */
+        if (is_ignored(m, kid) && (kid->is_narrowed || (node_is_group(kid) && !node_is_group(n))))
+            kid->kind = NODE_NONE;
         if (is_ignored(m, kid))
             *link = kid->next;
         else
             link = &kid->next;
     }
-    if (n->kids == NULL && (n->kind == NODE_AND || n->kind == NODE_OR)) n->kind = NODE_NONE;
+    if (n->kind == NODE_AND && n->has_slop && !m->ix->def->no_offsets) proximity_open(n, &m->arena);
     return true;
 }
 
@@ -295,6 +300,8 @@ static void look_and(struct match *m, const struct node *n, struct doc_window *w
         for (uint32_t i = 0; i < WINDOW_WORDS; i++)
             w->bits[i] &= one.bits[i];
     }
+    if (unlikely(n->proximity != NULL) && !is_empty(w)) proximity_narrow(n, w);
+    if (unlikely(n->matches != NULL)) memcpy(n->matches, w->bits, sizeof w->bits);
 }
 
 /* What parts of an AND add to documents that it does not match must not count here. */
@@ -1076,6 +1083,7 @@ bool match_open(struct engine_host *host, struct index *ix, struct query *q, str
     m->first_end = m->known_end = ix->docs.end;
     m->skip_score = NAN;
     m->memory = work_memory_for(ix->def->name);
+    q->scoring = scoring_over(ix->def, q);
     m->is_plain = ix->def->score == 1 && ix->def->score_field.data == NULL &&
                   q->scoring != TEXT_DOCSCORE && q->scoring != TEXT_BM25STD_TANH;
     if (definition_within(ix->def, q->key_prefix)) q->key_prefix.len = 0;

@@ -193,8 +193,8 @@ static bool read_param(struct parser *p, struct bytes *out)
     return false;
 }
 
-/* What stands between spaces, a parameter or as it is: of ranges and options. */
-static bool read_token(struct parser *p, struct bytes *out)
+/* Reads a parameter, or the text up to a space or one of `ends`. */
+static bool read_up_to(struct parser *p, const char *ends, struct bytes *out)
 {
     skip_space(p);
     if (peek(p) == '$') {
@@ -202,13 +202,19 @@ static bool read_token(struct parser *p, struct bytes *out)
         return read_param(p, out);
     }
     size_t from = p->at;
-    while (p->at < p->len && !is_space(p->data[p->at]) &&
-           strchr(",;[]{}", p->data[p->at]) == NULL && !is_dots(p))
+    while (p->at < p->len && !is_space(p->data[p->at]) && strchr(ends, p->data[p->at]) == NULL &&
+           !is_dots(p))
         p->at++;
     *out = bytes_view(p->data + from, p->at - from);
     if (out->len == 0) return syntax(p) != NULL;
     p->near = *out;
     return true;
+}
+
+/* Reads a value of a range or an option. */
+static bool read_token(struct parser *p, struct bytes *out)
+{
+    return read_up_to(p, ",;[]{}", out);
 }
 
 static bool is_number_param(struct parser *p)
@@ -230,7 +236,9 @@ static bool read_number(struct parser *p, double *out)
         if (is_negated) *out = -*out;
         return true;
     }
-    return read_token(p, &text) && (num_parse_double(text, out) || syntax(p) != NULL);
+    /* A comparison has no bracket to end it. */
+    return read_up_to(p, ",;[]{}()|=@~", &text) &&
+           (num_parse_double(text, out) || syntax(p) != NULL);
 }
 
 /* ---- nodes */
@@ -447,7 +455,7 @@ static bool read_quoted_piece(struct parser *p, struct buf *tag)
 static bool read_piece(struct parser *p, struct buf *tag)
 {
     struct bytes value;
-    if (peek(p) == '"' || (is_empty_quotes(p) && tag->len == 0)) return read_quoted_piece(p, tag);
+    if (peek(p) == '"') return read_quoted_piece(p, tag);
     if (peek(p) != '$') return read_bare_piece(p, tag);
     p->at++;
     if (!read_param(p, &value)) return false;
@@ -485,9 +493,10 @@ static struct node *read_tag(struct parser *p, struct args fields)
         n->how = TAGS_WILDCARD;
         return read_wildcard(p, &n->text) ? n : NULL;
     }
-    bool open = take(p, '*');
+    bool has_quotes = is_empty_quotes(p), open = take(p, '*');
     if (!read_pieces(p, n)) return NULL;
     bool closes = take(p, '*');
+    n->may_mean_empty = has_quotes && n->text.len == 2 && !closes;
     n->how = open && closes ? TAGS_INFIX : open ? TAGS_SUFFIX : closes ? TAGS_PREFIX : TAGS_EXACT;
     return n;
 }

@@ -50,6 +50,11 @@ struct node {
     uint32_t ef;  /* of the attributes behind KNN */
     int32_t slop; /* of the words of an AND; -1: any */
     bool has_slop, in_order;
+    bool has_no_fields; /* INFIELDS has left the word none of its own fields. */
+    bool
+        may_mean_empty; /* The tag is written `''`, which a field with INDEXEMPTY reads as the empty tag. */
+    bool
+        is_narrowed; /* It is the whole query, and its siblings come from options such as FILTER. */
     uint32_t yield;  /* score_as is the yield-th name of a distance, from 1 on */
     uint32_t number; /* WORD, NEAR: which one of its kind it is, from 0 on */
     /* The remaining fields belong to match.c, which runs the query. */
@@ -59,8 +64,16 @@ struct node {
     struct docset *docs;
     double *scores, *most;
     uint64_t missing_bit;
+    struct proximity
+        *proximity;    /* The terms of an AND whose positions are compared (proximity.h). */
+    uint64_t *matches; /* If it is not NULL, an AND keeps here the bits of its last window. */
     struct node_figures *figures; /* figures.h; NULL unless the query is watched */
 };
+
+static inline bool node_is_group(const struct node *n)
+{
+    return n->kind == NODE_AND || n->kind == NODE_OR;
+}
 
 struct knn { /* =>[KNN k @field $blob]; k 0: there is none */
     uint32_t k, ef;

@@ -3,6 +3,22 @@
 #include "engines/search/index/past.h"
 #include "engines/search/query/word_counts.h"
 
+static bool has_scored_word(const struct node *n)
+{
+    for (; n != NULL; n = n->next)
+        if (n->weight > 0 && n->kind != NODE_NOT &&
+            (n->kind == NODE_WORD || has_scored_word(n->kids)))
+            return true;
+    return false;
+}
+
+/* Without words, every product with the documents' own scores would be 0, and they would not rank. */
+enum text_scoring scoring_over(const struct definition *d, const struct query *q)
+{
+    bool multiplies = d->score_field.data != NULL && q->scoring != TEXT_DISMAX;
+    return multiplies && !has_scored_word(q->root) ? TEXT_DOCSCORE : q->scoring;
+}
+
 static const char *scorer_name(enum text_scoring how)
 {
     if (how == TEXT_TFIDF || how == TEXT_TFIDF_DOCNORM) return "TFIDF";

@@ -76,13 +76,13 @@ static const struct field *text_field(const struct definition *d, struct bytes n
     return f != NULL && f->kind == FIELD_TEXT ? f : NULL;
 }
 
-static bool is_named(const struct args *names, const struct field *f)
+static bool is_named(const struct definition *d, const struct args *names, const struct field *f)
 {
     if (names->count == 0) return true;
     for (uint32_t i = 0; i < names->count; i++) {
         struct bytes name = names->v[i];
         if (name.len > 1 && name.data[0] == '@') name = bytes_view(name.data + 1, name.len - 1);
-        if (bytes_equal(name, f->name)) return true;
+        if (text_field(d, name) == f) return true;
     }
     return false;
 }
@@ -93,9 +93,9 @@ struct bytes show_value(const struct show *s, const struct highlighter *h,
 {
     const struct field *f = h == NULL || value.len == 0 ? NULL : text_field(d, name);
     if (f == NULL) return value;
-    bool marked = s->highlights && is_named(&s->highlighted, f);
+    bool marked = s->highlights && is_named(d, &s->highlighted, f);
     out->len = 0;
-    if (s->summarizes && is_named(&s->summarized, f)) {
+    if (s->summarizes && is_named(d, &s->summarized, f)) {
         struct summary how = s->summary;
         if (marked) {
             how.open = s->open;

@@ -24,7 +24,7 @@ static field_bits text_fields(const struct definition *d, const struct args *nam
 struct text_term query_term_of(const struct definition *d, const struct node *n)
 {
     struct text_term term = n->term;
-    term.fields = text_fields(d, &n->fields);
+    term.fields = n->has_no_fields ? 0 : text_fields(d, &n->fields);
     if (term.text.len > 0 ||
         (term.how != TEXT_PHRASE && term.how != TEXT_WORD && term.how != TEXT_EXACT))
         return term;

@@ -6,7 +6,8 @@
 #include <math.h>
 
 #include "engines/search/field/gathered.h"
-#include "engines/search/text/text_priv.h"
+#include "engines/search/text/spans.h"
+#include "shard/base/buf.h"
 
 #define NARROW_WORDS 128u
 #define BLOCKS_AT_ONCE 16u
@@ -30,6 +31,10 @@ struct expansion {
     uint32_t end; /* Documents from this one on are added to `found` when they are put. */
     struct gathered found;
     uint64_t postings, counted_bytes;
+    /* With `keeps_places`, a wide pattern also gathers its positions, through `keeper`. */
+    struct spans keeper;
+    struct buf places; /* For each window a struct buf, of place · WINDOW_DOCS + document. */
+    uint64_t places_bytes;
 };
 
 static void add_leg(struct expansion *x, struct term *term)
@@ -44,6 +49,25 @@ static void add_leg(struct expansion *x, struct term *term)
 }
 
 /* ---- Gathering */
+
+static struct buf *places_of_window(const struct expansion *x, uint32_t doc)
+{
+    size_t at = doc / WINDOW_DOCS * sizeof(struct buf);
+    return at < x->places.len ? (struct buf *)(void *)(x->places.data + at) : NULL;
+}
+
+static void keep_place(struct spans *keeper, uint32_t doc, uint64_t place, uint32_t words)
+{
+    struct expansion *x = container_of(keeper, struct expansion, keeper);
+    uint64_t kept = place * WINDOW_DOCS + doc % WINDOW_DOCS;
+    struct buf *window;
+    (void)words;
+    while ((window = places_of_window(x, doc)) == NULL)
+        buf_add(&x->places, &(struct buf){.tag = MEM_EXEC}, sizeof(struct buf));
+    x->places_bytes -= window->cap;
+    buf_add(window, &kept, sizeof kept);
+    x->places_bytes += window->cap;
+}
 
 static void gather(struct expansion *x, uint32_t doc, uint32_t tf, double idf)
 {
@@ -60,6 +84,7 @@ static bool gather_block(struct expansion *x, struct leg *leg)
 {
     const struct postings *in = &leg->term->in;
     UNINITIALIZED struct run run;
+    if (x->term.keeps_places) text__spans_of_block(in, leg->block, x->term.fields, &x->keeper);
     text__read(in, leg->block++, x->term.fields, &run);
     for (uint32_t i = 0; i < run.count && x->counts.scorer.docs > 0; i++) {
         const struct chunk *c = text__chunk(x->text, run.docs[i]);
@@ -124,6 +149,7 @@ static void open_expansion(struct expansion *x)
         add_leg(x, picks.terms[i]);
     text__picks_free(&picks);
     x->end = t->end;
+    x->keeper = (struct spans){.to = x->end, .add = keep_place};
     x->next = t->expansions;
     t->expansions = x;
 }
@@ -133,8 +159,8 @@ static bool prepare(struct part *p, uint64_t *bytes)
     struct expansion *x = container_of(p, struct expansion, part);
     if (x->stage == UNOPENED) open_expansion(x);
     if (x->stage == GATHERING) gather_some(x);
-    *bytes += x->found.bytes - x->counted_bytes;
-    x->counted_bytes = x->found.bytes;
+    *bytes += x->found.bytes + x->places_bytes - x->counted_bytes;
+    x->counted_bytes = x->found.bytes + x->places_bytes;
     return x->stage == GATHERING;
 }
 
@@ -157,6 +183,8 @@ void text__tell_expansions(struct text *t, struct term *word, const struct posti
         } else if (x->term.fields == 0 || (x->term.fields & new->fields) != 0) {
             struct counts counts = x->counts; /* The walk keeps its own place among them. */
             gather(x, new->doc, new->tf, text__idf(&counts, word));
+            if (x->term.keeps_places)
+                text__spans_of_posting(new->doc, new->places, x->term.fields, &x->keeper);
         }
     }
 }
@@ -191,6 +219,20 @@ static void bound(struct part *p, uint32_t base, double *most)
         text__bound(x->text, &x->legs[i], &x->worth, base, most);
 }
 
+static void spans(struct part *p, struct spans *out)
+{
+    const struct expansion *x = container_of(p, struct expansion, part);
+    const struct buf *window = places_of_window(x, out->from);
+    assert(x->term.keeps_places);
+    text__spans_of_legs(x->text, x->legs, x->count, x->term.fields, out);
+    for (size_t at = 0; window != NULL && at < window->len; at += sizeof(uint64_t)) {
+        uint64_t kept;
+        memcpy(&kept, window->data + at, sizeof kept);
+        uint32_t doc = out->from - out->from % WINDOW_DOCS + (uint32_t)(kept % WINDOW_DOCS);
+        if (spans_want(out, doc)) out->add(out, doc, kept / WINDOW_DOCS, 1);
+    }
+}
+
 static void rewind_legs(struct part *p)
 {
     struct expansion *x = container_of(p, struct expansion, part);
@@ -214,6 +256,9 @@ static void free_expansion(struct part *p)
         x->legs[i].term->pins--;
     mem_free(MEM_EXEC, x->legs, x->cap * sizeof *x->legs);
     gathered_free(&x->found);
+    for (size_t at = 0; at < x->places.len; at += sizeof(struct buf))
+        buf_free((struct buf *)(void *)(x->places.data + at));
+    buf_free(&x->places);
     text__pattern_close(&x->pattern);
     mem_free(MEM_EXEC, x, sizeof *x);
 }
@@ -227,10 +272,12 @@ struct part *text__expansion(struct text *t, const struct text_term *q, const st
                                         .free = free_expansion,
                                         .prepare = prepare,
                                         .rewind = rewind_legs,
-                                        .bound = bound};
+                                        .bound = bound,
+                                        .spans = spans};
     struct expansion *x = mem_alloc(MEM_EXEC, sizeof *x);
     *x = (struct expansion){
         .part.ops = &ops, .text = t, .term = *q, .worth = *worth, .counts = *counts};
+    x->places.tag = MEM_EXEC;
     x->counts.is_unrated = counts->all.len == 0;
     text__pattern_open(&x->pattern, q);
     return &x->part;

@@ -1,6 +1,6 @@
 #include <math.h>
 
-#include "engines/search/text/text_priv.h"
+#include "engines/search/text/spans.h"
 
 /* ---- a leg in a window */
 
@@ -297,6 +297,12 @@ static void any_bound(struct part *p, uint32_t base, double *most)
         text__bound(a->text, &a->legs[i], &a->worth, base, most);
 }
 
+static void any_spans(struct part *p, struct spans *out)
+{
+    const struct any *a = container_of(p, struct any, part);
+    text__spans_of_legs(a->text, a->legs, a->count, a->fields, out);
+}
+
 static uint64_t any_estimate(const struct part *p)
 {
     const struct any *a = (const void *)p; /* its first member */
@@ -321,7 +327,8 @@ static struct part *any_new(struct text *t, const struct picks *picks, field_bit
                                         .next = any_next,
                                         .estimate = any_estimate,
                                         .free = any_free,
-                                        .bound = any_bound};
+                                        .bound = any_bound,
+                                        .spans = any_spans};
     struct any *a = mem_alloc(MEM_ENGINE, sizeof *a + picks->count * sizeof a->legs[0]);
     *a = (struct any){{&ops}, t, fields, *worth, picks->count};
     for (uint32_t i = 0; i < picks->count; i++)

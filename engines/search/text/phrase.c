@@ -1,9 +1,7 @@
 /* Several words near each other: a window first finds the documents that have them all, then compares places in those. */
 #include <stdlib.h>
 
-#include "engines/search/text/text_priv.h"
-#include "shard/base/assert.h"
-#include "shard/base/codec.h"
+#include "engines/search/text/spans.h"
 
 /* A leg that goes from document to document. */
 struct reader {
@@ -67,15 +65,8 @@ static void add_place(struct slot *s, uint64_t place)
 static void read_places(struct slot *s, const struct reader *r)
 {
     struct bytes places = postings_places(&r->leg.term->in, r->block, r->places[r->i]);
-    const uint8_t *at = places.data, *end = at + places.len;
-    uint64_t field = 0, place = 0, v;
-    while (at < end) {
-        at = varint_get(at, end, &v);
-        assert(at != NULL);
-        place = (v & 1) != 0 ? v >> 1 : place + (v >> 1);
-        if ((v & 1) != 0) field = *at++;
-        if (r->fields == 0 || (r->fields >> field & 1) != 0) add_place(s, field << 32 | place);
-    }
+    for (uint64_t place = 0; places_next(&places, &place);)
+        if (place_is_in(place, r->fields)) add_place(s, place);
 }
 
 static int compare_places(const void *a, const void *b)
@@ -98,11 +89,12 @@ static bool slot_read(struct slot *s, uint32_t doc)
     return s->places_count != 0;
 }
 
-/* From each place of the first word the nearest places of the others: no other choice ends earlier. */
+/* From each place of the first word the nearest places of the others: no other choice ends earlier. After a
+ * match, another call finds the next one. */
 static bool fits_in_order(struct phrase *p)
 {
-    for (uint32_t i = 0; i < p->slots[0].places_count; i++) {
-        uint64_t first = p->slots[0].places[i], last = first;
+    while (p->slots[0].next < p->slots[0].places_count) {
+        uint64_t first = p->slots[0].places[p->slots[0].next++], last = first;
         uint32_t k = 1;
         for (; k < p->count; k++) {
             struct slot *s = &p->slots[k];
@@ -198,6 +190,24 @@ static void phrase_look(struct part *part, struct doc_window *w)
             }
         }
     }
+}
+
+static void rewind_readers(struct phrase *p)
+{
+    for (struct slot *s = p->slots; s < p->slots + p->count; s++)
+        for (struct reader *r = s->readers; r < s->readers + s->count; r++)
+            r->block = r->docs = 0;
+}
+
+static void phrase_spans(struct part *part, struct spans *out)
+{
+    struct phrase *p = container_of(part, struct phrase, part);
+    const struct slot *first = &p->slots[0];
+    assert(p->in_order && p->slop == 0);
+    rewind_readers(p);
+    for (uint32_t doc = out->from; doc < out->to; doc++)
+        for (bool more = spans_want(out, doc) && fits(p, doc); more; more = fits_in_order(p))
+            out->add(out, doc, first->places[first->next - 1], p->count);
 }
 
 static void phrase_bound(struct part *part, uint32_t base, double *most)
@@ -314,7 +324,8 @@ struct part *text__phrase(struct text *t, const struct text_term *q, const struc
                                         .next = phrase_next,
                                         .estimate = phrase_estimate,
                                         .free = phrase_free,
-                                        .bound = phrase_bound};
+                                        .bound = phrase_bound,
+                                        .spans = phrase_spans};
     struct phrase *p = mem_zalloc(MEM_ENGINE, sizeof *p + asked->count * sizeof p->slots[0]);
     bool phrase = q->how == TEXT_PHRASE; /* else one word that is written as several */
     *p = (struct phrase){{&ops},      t, *worth, phrase ? q->slop : 0, !phrase || q->in_order,

@@ -246,7 +246,7 @@ void text__ask(struct text *t, const struct text_term *q, struct asked *out)
         } else {
             text__pick(slot, term);
             if (q->how == TEXT_WORD || q->stems) pick_stems(t, q, word.text, slot);
-            if (q->how == TEXT_WORD) pick_synonyms(t, word.text, slot);
+            if (q->how == TEXT_WORD || q->stems) pick_synonyms(t, word.text, slot);
             if (q->how == TEXT_WORD && t->phonetic != 0 && !q->no_sound)
                 text__pick(slot, text__sound(t, word.text, false));
             text__picks_sort(slot); /* patterns give theirs in order */

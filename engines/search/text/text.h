@@ -79,9 +79,10 @@ struct text_term {
     int32_t slop;          /* PHRASE: words between, in all; -1: any number */
     struct bytes language; /* of its stems; empty: that of the index */
     bool in_order;
-    bool stems;       /* PHRASE: the words in all their forms */
-    bool skips_empty; /* FUZZY: not the word for empty values, which dialect 1 does not know */
-    bool no_sound;    /* WORD: not what sounds alike, also in a PHONETIC field */
+    bool stems;        /* PHRASE: the words in all their forms */
+    bool skips_empty;  /* FUZZY: not the word for empty values, which dialect 1 does not know */
+    bool keeps_places; /* Its part will be asked for spans. A phrase then has no slop. */
+    bool no_sound;     /* WORD: not what sounds alike, also in a PHONETIC field */
 };
 /* Nothing but stop words and marks: the query is as if it were not there. (A part of it finds nothing.) */
 bool text_is_ignored(const struct text *t, const struct text_term *term);

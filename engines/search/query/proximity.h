@@ -1,0 +1,18 @@
+/* SLOP and INORDER, and the attributes of the same names: the terms of an AND must stand near each other.
+ *
+ * Plain words become one phrase, which is the fastest. With a pattern, an OR, a phrase or a group
+ * among its terms, the AND is evaluated as usual, and the positions of its terms are then compared
+ * in the documents that it has found. That happens on the shard's thread. */
+#ifndef MOON_SEARCH_QUERY_PROXIMITY_H
+#define MOON_SEARCH_QUERY_PROXIMITY_H
+
+#include "engines/search/query/find.h"
+
+/* Gives the options of the command to each AND of the parsed query that has no attribute instead. */
+void proximity_arrange(struct node *root, const struct find *f, struct arena *arena);
+/* Sets n->proximity for an AND with `has_slop` whose kids are open, if it has terms to compare. */
+void proximity_open(struct node *n, struct arena *arena);
+/* Clears the bits of the documents in which the terms are too far apart, or out of order. */
+void proximity_narrow(const struct node *n, struct doc_window *w);
+
+#endif
