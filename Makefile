@@ -219,6 +219,12 @@ $(OUT)/version.h: FORCE
 	   commit=$$(git rev-parse --short=12 HEAD 2>/dev/null) && echo "#define MOON_COMMIT \"$$commit\""; :; } >$@.$$$$ && \
 	 if cmp -s $@.$$$$ $@; then rm -f $@.$$$$; else mv -f $@.$$$$ $@; fi
 
+# The JavaScript of user-defined functions, as the bytes of a C array.
+$(OUT)/udf_runtime.h: engines/graph/udf/runtime.js
+	@mkdir -p $(@D)
+	@{ echo 'static const unsigned char udf_runtime[] = {'; od -An -v -tu1 $< | sed 's/[0-9][0-9]*/&,/g'; echo '0};'; } >$@.$$$$ && mv -f $@.$$$$ $@
+$(OUT)/engines/graph/udf/engine.o: $(OUT)/udf_runtime.h
+
 # The console's built files. Their names change with their content, and so does index.html.
 CONSOLE_FILES := $(sort $(wildcard node/console/dist/*.* node/console/dist/assets/*)) deploy/manual/settings.txt
 $(OUT)/console_files.o: node/http/embed $(CONSOLE_FILES)
@@ -246,7 +252,7 @@ $(OUT)/lib%.a:
 	$(Q)$(AR) rcs $@ $(filter %.o,$^)
 
 # What is generated and included, for tools that read sources: tests/lint/lint has it made in a folder of its own.
-headers: $(OUT)/version.h $(foreach r,$(ROOMS),$(patsubst %.o,%.c,$(call protos_of,$r)))
+headers: $(OUT)/version.h $(OUT)/udf_runtime.h $(foreach r,$(ROOMS),$(patsubst %.o,%.c,$(call protos_of,$r)))
 
 # ---- link
 

@@ -9,6 +9,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "engines/graph/udf/udf.h"
 #include "engines/search/settings.h"
 #include "node/background.h"
 #include "node/commands.h"
@@ -332,6 +333,7 @@ static bool serve(struct io *io, const sigset_t *signals)
 
 int main(int argc, char **argv)
 {
+    if (argc == 3 && strcmp(argv[1], GUDF_ENGINE_FLAG) == 0) return gudf_engine_main(argv[2]);
     main_thread = pthread_self();
     link_stopping = &node.stopping;
     sigset_t signals = block_signals();

@@ -318,7 +318,9 @@ void replay_command(struct replay *r, const struct bytes *argv, uint32_t argc)
     struct bytes second = argv[argc > 1];
     uint64_t db;
     if (is_script && bytes_is(second, NOT_MOON_SCRIPT)) return;
-    if (is_script && bytes_is(second, TRY_SCRIPT)) {
+    if (is_script && bytes_is(second, TRY_SCRIPT) && bytes_is(argv[3], "FUNCTION")) {
+        (void)definition_call(r->sink, 0, argv + 3, argc - 3);
+    } else if (is_script && bytes_is(second, TRY_SCRIPT)) {
         send_with_keys(r, argv + 3, argc - 3);
     } else if (bytes_is(argv[0], "PING") && fields_skip(&second, RECORD_PREFIX)) {
         take_record(r, second);

@@ -16,6 +16,7 @@ links_ask graph_ask_linked;
 struct graph_settings {
     _Atomic int64_t timeout_ms, timeout_max_ms, query_bytes; /* 0: no limit */
     _Atomic int64_t result_rows;                             /* -1: no limit */
+    _Atomic int64_t udf_timeout_ms, udf_bytes;
     char import_folder[1024]; /* It is set at startup. If it is empty, LOAD CSV is off. */
 };
 extern struct graph_settings graph_settings;

@@ -113,6 +113,8 @@ static void run_statement(struct exec *x, enum gquery_mode mode)
             request.compact = true;
         } else if (bytes_is(word, "--iso-times")) {
             request.iso_times = true;
+        } else if (bytes_is(word, "--strict")) {
+            request.options.strict = true;
         } else if (bytes_is(word, "--no-indexes")) {
             request.options.no_indexes = true;
         } else if (bytes_is(word, "--no-optimizer")) {

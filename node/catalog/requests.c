@@ -25,6 +25,10 @@ static const struct rule {
     {"function", "delete", DATA(functions__delete), true},
     {"function", "flush", DATA(functions__flush), true},
     {"function", "restore", DATA(functions__restore), true},
+    /* These have no planner, because they send FUNCTION themselves. Any member accepts them. */
+    {"graph.udf", "load", {0}, false},
+    {"graph.udf", "delete", {0}, false},
+    {"graph.udf", "flush", {0}, false},
     {"ft.create", NULL, DATA(indexes__create), true},
     {"ft.alter", NULL, DATA(indexes__alter), true},
     {"ft.dropindex", NULL, DATA(indexes__drop), true},
@@ -145,7 +149,7 @@ void requests__init(void)
         sent[i].flags &= ~(uint32_t)(CMD_WRITE | CMD_DENYOOM);
         sent[i].spread = SPREAD_CONN;
         sent[i].run = NULL;
-        sent[i].run_conn = run_sent;
+        if (rules[i].kind.plan != NULL) sent[i].run_conn = run_sent;
         sent[i].proxy = VIA_ANY_NODE;
     }
 }

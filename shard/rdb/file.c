@@ -155,7 +155,8 @@ static enum rdb_what next_other(struct rdb_file *f, uint8_t opcode)
     case RDB_OP_END:
         return end(f);
     case RDB_OP_AUX:
-        return take_about(f) ? RDB_ABOUT : RDB_BAD;
+        if (!take_about(f)) return RDB_BAD;
+        return bytes_is(f->key, RDB_JAVASCRIPT) ? RDB_FUNCTIONS : RDB_ABOUT;
     case RDB_OP_FUNCTION:
         return rdb_take_text(f->in, RDB_PASSING, &f->value) ? RDB_FUNCTIONS : RDB_BAD;
     case RDB_OP_MODULE_AUX:

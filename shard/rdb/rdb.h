@@ -110,6 +110,11 @@ struct rdb_use { /* -1: not said */
 #define RDB_OURS "moon-dump" /* stands in the heads of those written here, and in no other */
 /* Something about the file; readers pass over names that they do not know. */
 void rdb_save_about(struct buf *out, const char *name, struct bytes value);
+/* Redis refuses a file with a function library that is not Lua. One of JavaScript therefore goes into an auxiliary field, which
+ * Redis ignores and rdb_next() returns as RDB_FUNCTIONS. */
+void rdb_save_library(struct buf *out, struct bytes text);
+#define RDB_JAVASCRIPT "moon-javascript"
+bool rdb_library_is_javascript(struct bytes text);
 void rdb_save_head(struct buf *out, const char *redis_version, int64_t now_s);
 /* What stands before the value. *last_db: the database named last in these bytes; -1: none. */
 void rdb_save_key(struct buf *out, int32_t *last_db, uint8_t db, const struct record *r,

@@ -348,6 +348,22 @@ void rdb_save_about(struct buf *out, const char *name, struct bytes value)
     rdb_add_text(out, value);
 }
 
+bool rdb_library_is_javascript(struct bytes text)
+{
+    const struct bytes mark = BYTES_LIT("#!javascript ");
+    return text.len >= mark.len && bytes_equal(bytes_view(text.data, mark.len), mark);
+}
+
+void rdb_save_library(struct buf *out, struct bytes text)
+{
+    if (rdb_library_is_javascript(text)) {
+        rdb_save_about(out, RDB_JAVASCRIPT, text);
+        return;
+    }
+    buf_add_byte(out, RDB_OP_FUNCTION);
+    rdb_add_text(out, text);
+}
+
 void rdb_save_head(struct buf *out, const char *redis_version, int64_t now_s)
 {
     char now[NUM_I64_TEXT_MAX];

@@ -70,10 +70,25 @@ static void cmd_fcall_ro(struct exec *x)
 
 /* ---- LOAD, DELETE, FLUSH */
 
+static void say_exists(struct bytes name, struct buf *why)
+{
+    buf_addf(why, "ERR Library '%.*s' already exists", (int)name.len, (const char *)name.data);
+}
+
+static struct library *make_javascript_library(struct bytes text, bool replace, struct buf *why)
+{
+    struct library *l = library_of_javascript(text, why);
+    if (l == NULL || replace || !libraries_have(buf_bytes(&l->name))) return l;
+    say_exists(buf_bytes(&l->name), why);
+    library_drop(l);
+    return NULL;
+}
+
 /* NULL: *why has the error. */
 static struct library *make_library(struct exec *x, struct bytes text, bool replace,
                                     struct buf *why)
 {
+    if (rdb_library_is_javascript(text)) return make_javascript_library(text, replace, why);
     struct script *s = script__state(x->shard);
     struct library *l = NULL;
     struct buf name;
@@ -84,7 +99,7 @@ static struct library *make_library(struct exec *x, struct bytes text, bool repl
     else if (!script__library_line(text, &name, &skip, why))
         assert(why->len > 0);
     else if (!replace && libraries_have(buf_bytes(&name)))
-        buf_addf(why, "ERR Library '%.*s' already exists", (int)name.len, (const char *)name.data);
+        say_exists(buf_bytes(&name), why);
     else
         l = library_new(buf_bytes(&name), text, skip);
     buf_free(&name);
@@ -162,12 +177,12 @@ static void cmd_load(struct exec *x)
 static void cmd_delete(struct exec *x)
 {
     struct bytes name = x->argv[first_arg(x)];
-    if (!libraries_remove(name)) {
+    /* It is logged first, because the translation for Redis's replicas looks at the library. */
+    if (libraries_have(name)) log_effect(x, OP_FUNCTION_DELETE, &name);
+    if (libraries_remove(name))
+        reply_ok(x->reply);
+    else
         reply_error(x->reply, "ERR Library not found");
-        return;
-    }
-    log_effect(x, OP_FUNCTION_DELETE, &name);
-    reply_ok(x->reply);
 }
 
 static void cmd_flush(struct exec *x)
@@ -216,7 +231,7 @@ static void list_one(void *ctx, const struct library *l)
     reply_bulk_text(r, "library_name");
     reply_bulk(r, buf_bytes(&l->name));
     reply_bulk_text(r, "engine");
-    reply_bulk_text(r, "LUA");
+    reply_bulk_text(r, l->is_javascript ? "JAVASCRIPT" : "LUA");
     reply_bulk_text(r, "functions");
     reply_array(r, l->count);
     for (uint32_t i = 0; i < l->count; i++)
@@ -280,16 +295,21 @@ static void dump_one(void *ctx, const struct library *l)
     rdb_add_text(out, buf_bytes(&l->text));
 }
 
+static void save_one(void *out, const struct library *l)
+{
+    rdb_save_library(out, buf_bytes(&l->text));
+}
+
 void script_save_libraries(struct buf *out)
 {
-    libraries_each(dump_one, out);
+    libraries_each(save_one, out);
 }
 
 static void cmd_dump(struct exec *x)
 {
     struct buf out;
     buf_init(&out, MEM_REPLY);
-    script_save_libraries(&out);
+    libraries_each(dump_one, &out);
     rdb_seal(&out, 0);
     reply_bulk(x->reply, buf_bytes(&out));
     buf_free(&out);

@@ -6,6 +6,8 @@
 #include "shard/base/assert.h"
 #include "shard/base/hash.h"
 #include "shard/base/limits.h"
+#include "shard/base/num.h"
+#include "shard/resp/fields.h"
 
 #define BUCKETS 4096u
 #define FUNCTIONS_MAX 4096u /* of a library */
@@ -78,6 +80,65 @@ const char *library_add(struct library *l, struct bytes name, const struct bytes
     buf_add_bytes(&f->name, name);
     if (description != NULL) buf_add_bytes(&f->description, *description);
     l->functions[l->count++] = f;
+    return NULL;
+}
+
+bool library_is_name(struct bytes text)
+{
+    for (size_t i = 0; i < text.len; i++) {
+        uint8_t c = text.data[i];
+        bool letter = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
+        if (!letter && !(c >= '0' && c <= '9') && c != '_') return false;
+    }
+    return text.len > 0;
+}
+
+/* Takes "name=value" and the space behind it from the start of the line. */
+static bool take_field(struct bytes *line, const char *name, struct bytes *value_out)
+{
+    struct bytes word = fields_cut(line, ' ');
+    bool fits = bytes_is(fields_cut(&word, '='), name);
+    *value_out = word;
+    return fits;
+}
+
+static const char *add_declared(struct library *l)
+{
+    struct buf full = {.tag = MEM_SCRIPT};
+    const char *error = NULL;
+    for (struct bytes rest = l->declared; error == NULL && rest.len > 0;) {
+        full.len = 0;
+        buf_add_bytes(&full, buf_bytes(&l->name));
+        buf_add_byte(&full, '.');
+        buf_add_bytes(&full, fields_cut(&rest, ','));
+        error = library_add(l, buf_bytes(&full), NULL, 0);
+    }
+    buf_free(&full);
+    return error;
+}
+
+struct library *library_of_javascript(struct bytes text, struct buf *why)
+{
+    const uint8_t *end = memchr(text.data, '\n', text.len);
+    size_t skip = end != NULL ? (size_t)(end - text.data) : 0;
+    struct bytes line = bytes_view(text.data, skip), name, order, declared;
+    uint64_t place;
+    (void)fields_cut(&line, ' ');
+    if (!take_field(&line, "name", &name) || !library_is_name(name) ||
+        !take_field(&line, "order", &order) || !num_parse_u64(order, &place) ||
+        !take_field(&line, "functions", &declared) || line.len > 0) {
+        buf_addf(why, "ERR Invalid library metadata: load JavaScript with GRAPH.UDF LOAD");
+        return NULL;
+    }
+    struct library *l = library_new(name, text, skip);
+    l->is_javascript = true;
+    l->order = place;
+    if (declared.len > 0)
+        l->declared = bytes_view(l->text.data + (declared.data - text.data), declared.len);
+    const char *error = add_declared(l);
+    if (error == NULL) return l;
+    buf_addf(why, "ERR %s", error);
+    library_drop(l);
     return NULL;
 }
 
@@ -217,6 +278,16 @@ bool libraries_have(struct bytes name)
     bool found;
     (void)pthread_mutex_lock(&lock);
     (void)place_of(name, &found);
+    (void)pthread_mutex_unlock(&lock);
+    return found;
+}
+
+bool libraries_have_javascript(struct bytes name)
+{
+    bool found;
+    (void)pthread_mutex_lock(&lock);
+    uint32_t at = place_of(name, &found);
+    found = found && all[at]->is_javascript;
     (void)pthread_mutex_unlock(&lock);
     return found;
 }

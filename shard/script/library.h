@@ -22,6 +22,10 @@ struct library {
     struct library_function **functions;
     struct buf name, text;
     size_t skip; /* bytes of its first line, which is no Lua */
+    /* A library of JavaScript is only stored here. Cypher calls its functions, which are named "library.function". */
+    bool is_javascript;
+    uint64_t order;        /* Its place among the libraries of JavaScript. */
+    struct bytes declared; /* The functions that its first line names, separated by commas. */
 };
 
 /* ---- one, while it is made */
@@ -31,6 +35,11 @@ uint64_t library_hash(struct bytes function);
 /* NULL: done; else the error. */
 const char *library_add(struct library *l, struct bytes name, const struct bytes *description,
                         uint32_t flags);
+
+bool library_is_name(struct bytes text); /* of a library or a Lua function */
+/* Reads the text "#!javascript name=… order=… functions=a,b", a newline and the code, which is not evaluated. Returns NULL with
+ * the error in *why. */
+struct library *library_of_javascript(struct bytes text, struct buf *why);
 
 /* ---- those that are known */
 
@@ -45,6 +54,7 @@ MUST_CHECK bool script_read_libraries(struct shard *s, const struct call *c,
                                       enum library_policy *policy_out,
                                       void (*each)(void *ctx, const struct library *l), void *ctx);
 bool libraries_have(struct bytes name);
+bool libraries_have_javascript(struct bytes name);
 MUST_CHECK bool libraries_remove(struct bytes name); /* false: it is not there */
 void libraries_flush(void);
 /* That which has a function of this name, in any case; a reference for the caller. NULL: none. */

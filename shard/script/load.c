@@ -100,16 +100,6 @@ static void read_positions(lua_State *l, struct registration *r)
     r->callback = 2;
 }
 
-bool script__is_name(struct bytes text)
-{
-    for (size_t i = 0; i < text.len; i++) {
-        uint8_t c = text.data[i];
-        bool letter = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
-        if (!letter && !(c >= '0' && c <= '9') && c != '_') return false;
-    }
-    return text.len > 0;
-}
-
 int script__register_function(lua_State *l)
 {
     struct loading *loading = script__of(l)->loading;
@@ -126,7 +116,7 @@ int script__register_function(lua_State *l)
         read_table(l, &r);
     else
         read_positions(l, &r);
-    if (!script__is_name(r.name)) return raise(l, BAD_LIBRARY_NAME);
+    if (!library_is_name(r.name)) return raise(l, BAD_LIBRARY_NAME);
     (void)buf_room(&loading->refs, sizeof(int));
     lua_pushvalue(l, r.callback);
     int ref = luaL_ref(l, LUA_REGISTRYINDEX); /* an error before this line leaves nothing behind */
@@ -291,7 +281,10 @@ const struct callable *script__callable(struct script *s, struct bytes name, str
         buf_addf(why, "ERR Function not found");
         return NULL;
     }
-    if (compile(s, l, why)) c = find(s, hash, name);
+    if (l->is_javascript)
+        buf_addf(why, "ERR This is a function of graphs: call it in a statement of GRAPH.QUERY");
+    else if (compile(s, l, why))
+        c = find(s, hash, name);
     library_drop(l);
     return c;
 }

@@ -189,7 +189,6 @@ MUST_CHECK bool script__load_library(struct script *s, struct library *l, bool t
 const struct callable *script__callable(struct script *s, struct bytes name, struct buf *why);
 void script__forget_callables(struct script *s);
 int script__register_function(lua_State *l);
-bool script__is_name(struct bytes text); /* of a library or a function */
 #define BAD_LIBRARY_NAME                                                                           \
     "Library names can only contain letters, numbers, or underscores(_) and must be at least one " \
     "character long"

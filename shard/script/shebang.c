@@ -167,7 +167,7 @@ static bool read_words(struct bytes line, struct buf *word, struct buf *name, st
             (void)take_word(buf_bytes(word), name, &named, why);
     }
     if (why->len == 0 && !named) buf_addf(why, "ERR Library name was not given");
-    if (why->len == 0 && !script__is_name(buf_bytes(name))) buf_addf(why, "ERR " BAD_LIBRARY_NAME);
+    if (why->len == 0 && !library_is_name(buf_bytes(name))) buf_addf(why, "ERR " BAD_LIBRARY_NAME);
     return why->len == 0;
 }
 

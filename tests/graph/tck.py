@@ -172,7 +172,7 @@ def run_scenario(kit, g, steps):
         elif step.text.startswith("executing"):
             before = before if "control" in step.text else facts(g)
             try:
-                result = g.table(step.query, **parameters)
+                result = g.table(step.query, "--strict", **parameters)
             except ReplyError as error:
                 result = error
         elif step.text.startswith("the result should be"):

@@ -78,7 +78,7 @@ def as_captured(found):
 
 
 def as_redis_holds(found):
-    """Redis 7.0 has no values of engines, no times of fields and no XNACK (docs/operating/psync.md)."""
+    """Redis 7.0 has no values of engines, no JavaScript, no times of fields and no XNACK (docs/operating/psync.md)."""
     def stream(value):
         there = {entry[0] for entry in value["entries"]}
         groups = {name: {**group, "consumers": [consumer for consumer in group["consumers"] if consumer],
@@ -90,4 +90,6 @@ def as_redis_holds(found):
             return entry
         value = stream(entry["value"]) if entry["type"] == "stream" else entry["value"]
         return {**entry, "value": value, "field-expires": None}
-    return {name: own(entry) for name, entry in keys_only(found).items() if not isinstance(entry, dict) or entry["type"] in READS}
+    def is_held(entry):
+        return entry["type"] in READS if isinstance(entry, dict) else not str(entry).startswith("#!javascript")
+    return {name: own(entry) for name, entry in keys_only(found).items() if is_held(entry)}

@@ -9,7 +9,8 @@ LEFT_OUT = {
     **{name: "it changes the connection" for name in ("subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe")},
 }
 # What fills the keyspace is frequent, what empties it rare.
-WEIGHTS = {"flushdb": 0.01, "swapdb": 0.05, "function|flush": 0.1, "graph.delete": 0.1, "graph.drop": 0.1, "mq|drop": 0.1,
+WEIGHTS = {"flushdb": 0.01, "swapdb": 0.05, "function|flush": 0.1, "graph.udf|flush": 0.1, "graph.udf|load": 0.2,
+           "graph.delete": 0.1, "graph.drop": 0.1, "mq|drop": 0.1,
            "ws|create": 0.1, "del": 0.5, "unlink": 0.5, "hset": 12, "xadd": 10, "xgroup|create": 4, "xreadgroup": 4, "graph.query": 6,
            "mq|create": 3, "mq|push": 6, "mq|pop": 3, "rename": 4, "copy": 4, "ft.search": 6, "vadd": 4, "json.set": 6, "ts.add": 6, "ts.createrule": 2, "geoadd": 3, "zadd": 4,
            "sadd": 4, "rpush": 4, "set": 3, "ft.dropindex": 0.03, "ft.drop": 0.01, "ft._dropifx": 0.01, "ft._dropindexifx": 0.01}
@@ -107,6 +108,8 @@ RECIPES = {
     "graph.query": lambda d: [d.key(), d.one(*READS, *WRITES)], "graph.profile": lambda d: [d.key(), d.one(*READS, *WRITES)],
     "graph.ro_query": lambda d: [d.key(), d.one(*READS)], "graph.explain": lambda d: [d.key(), d.one(*WRITES)],
     "graph.bulk": lambda d: [d.key(), *d.one(["BEGIN"], []), 2, 1, 1, 1, b"Person\0\1\0\0\0name\0\3a\0\3b\0", b"KNOWS\0\0\0\0\0" + bytes(16)],
+    "graph.udf|load": lambda d: ["REPLACE", d.one("js0", "js1"), f"falkor.register('f', () => {d.one(1, 2)})"],
+    "graph.udf|delete": lambda d: [d.one("js0", "js1")], "graph.udf|list": lambda d: d.one([], ["WITHCODE"]),
     "graph.copy": lambda d: [d.key(), d.key()],
     "graph.addnode": lambda d: [d.key(), *d.one((d.word("label"), "name", d.word("word")), (d.one("ada", "bob", 1), "Person", '{"age":3,"tags":["a"]}')),
                                 "VECTOR", "embedding", d.vector()],

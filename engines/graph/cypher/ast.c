@@ -81,6 +81,29 @@ struct expr *expr_of_variable(struct compiler *cc, struct variable *v)
     return e;
 }
 
+void subquery_return(struct compiler *cc, struct expr *subquery, struct expr *result)
+{
+    struct branch *b = &subquery->query->branches.at[0];
+    struct clause *c = NEW(cc, struct clause);
+    if (result == NULL) {
+        result = expr_new(cc, EXPR_VARIABLE, subquery->at, NULL, NULL);
+        result->symbol = b->first->paths.at[0]->symbol = NEW(cc, struct symbol);
+    }
+    c->kind = CLAUSE_RETURN;
+    c->at = result->at;
+    APPEND(cc, c->items, ((struct item){.at = result->at, .expr = result}));
+    b->last = b->first->next = c;
+}
+
+void expr_need_arguments(struct compiler *cc, const struct expr *e, const char *name, uint32_t min,
+                         uint32_t max)
+{
+    uint32_t count = e->args.count;
+    if (count < min || (count > max && max != UINT8_MAX))
+        compiler_fail(cc, e->at, "Received %u arguments to function '%s', expected at %s %u", count,
+                      name, count < min ? "least" : "most", count < min ? min : max);
+}
+
 bool expr_calls(const struct expr *e, const char *function)
 {
     return e->kind == EXPR_FUNCTION && strcasecmp(e->function->name, function) == 0;

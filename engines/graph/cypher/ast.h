@@ -131,6 +131,11 @@ struct expr *expr_new(struct compiler *cc, enum expr_kind kind, uint32_t at, str
                       struct expr *second);
 void expr_add(struct compiler *cc, struct expr *e, struct expr *arg);
 struct expr *expr_of_variable(struct compiler *cc, struct variable *v);
+/* Ends the one MATCH of a subquery with a RETURN of `result`, or with NULL of the path that it matches. */
+void subquery_return(struct compiler *cc, struct expr *subquery, struct expr *result);
+/* Fails unless the call has that many arguments. A `max` of 255 means any number. */
+void expr_need_arguments(struct compiler *cc, const struct expr *e, const char *name, uint32_t min,
+                         uint32_t max);
 /* Whether it is a call of this function. */
 bool expr_calls(const struct expr *e, const char *function);
 
@@ -252,6 +257,7 @@ struct branch {
 struct query {
     ARRAY(struct branch) branches;
     bool distinct, writes;
+    bool is_pattern;             /* It was written as a bare pattern, which declares no variable. */
     const struct clause *result; /* the first branch's RETURN; NULL: no columns */
 };
 
@@ -263,6 +269,7 @@ struct statement {
     struct exprs subqueries;
     uint32_t slot_count, previous_count;
     bool calls_procedure;
+    const char *extension; /* If it uses what openCypher forbids, the error for --strict. */
 };
 
 /* `CYPHER a=1 b='x'` in front of a statement. */

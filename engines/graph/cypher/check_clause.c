@@ -10,7 +10,7 @@ static void bind_element(struct checker *k, const struct clause *c, struct eleme
     if (e->variable_length) e->hop = check__declare(k, NULL, GV_BIT(GV_EDGE));
     e->variable = check__use(k, e->symbol);
     if (e->variable == NULL) {
-        if (e->symbol != NULL && subquery != NULL && subquery->op == SUBQUERY_PATTERN)
+        if (e->symbol != NULL && subquery != NULL && subquery->query->is_pattern)
             compiler_fail(
                 k->cc, e->at,
                 "'%.*s' not defined: only EXISTS { … } can bring new variables into a condition",
@@ -47,6 +47,13 @@ static void check_properties(struct checker *k, const struct clause *c, const st
     if (e->properties != NULL && e->properties->kind == EXPR_PARAMETER && c->kind != CLAUSE_CREATE)
         compiler_fail(k->cc, e->properties->at,
                       "A parameter cannot stand for all properties here: write {key: $map.key}");
+    for (uint32_t i = 0; e->properties != NULL && i < e->properties->args.count; i++) {
+        const struct expr *value = e->properties->args.at[i];
+        if (value->kind == EXPR_SUBQUERY && value->op == SUBQUERY_PATTERN)
+            compiler_fail(
+                k->cc, value->at,
+                "Encountered unhandled type: no property can hold the paths of a pattern");
+    }
     check__expr(k, e->properties, GV_ANY);
 }
 
@@ -152,6 +159,7 @@ static void check_created(struct checker *k, const struct clause *c, const struc
     if (e->direction == DIRECTION_BOTH && c->kind == CLAUSE_CREATE)
         compiler_fail(k->cc, e->at, "Only directed relationships can be created");
     k->creating = e->symbol;
+    k->merges_node = c->kind == CLAUSE_MERGE && !is_edge;
     check_properties(k, c, e);
     k->creating = NULL;
     bind_element(k, c, e, is_edge);

@@ -41,7 +41,10 @@ static uint32_t check_variable(struct checker *k, struct expr *e)
     e->variable = check__use(k, e->symbol);
     if (e->variable == NULL)
         compiler_fail(
-            k->cc, e->at, "'%.*s' not defined%s", QUOTED(e->symbol->text),
+            k->cc, e->at, "'%.*s' not defined%s%s", QUOTED(e->symbol->text),
+            e->symbol == k->creating && k->merges_node
+                ? ". Cannot merge node using null property value"
+                : "",
             e->symbol == k->creating
                 ? ". Attempted to access undefined attribute of what is yet to be created: use SET"
                 : "");
@@ -113,10 +116,48 @@ static uint32_t check_previous(struct checker *k, struct expr *e)
     return e->args.at[0]->types;
 }
 
+/* In FalkorDB the e of -[e*]-> is a path, so its users write relationships(e) and length(e). Here it is a list already. */
+static void take_chain_as_path(struct checker *k, struct expr *e)
+{
+    struct expr *arg = e->args.at[0];
+    const struct variable *v = arg->kind == EXPR_VARIABLE ? check__use(k, arg->symbol) : NULL;
+    if (v == NULL || v->element == NULL || !v->element->variable_length) return;
+    e->function = gfunction_find(bytes_of(expr_calls(e, "length") ? "size" : "coalesce"));
+    k->statement->extension = "Type mismatch: a chain of relationships is a list, not a path";
+}
+
+static bool fail_late(struct gctx *c, const struct gvalue *args, uint32_t count, struct gvalue *out)
+{
+    char names[GV_TYPE_NAMES_BYTES];
+    (void)count;
+    (void)out;
+    return gctx_fail(c, "SyntaxError: Type mismatch: expected %s but was %s",
+                     gv_type_names((uint32_t)args[1].i, names), gv_type_name(args[0].type));
+}
+
+/* As in FalkorDB, a node, edge or path that a function cannot take is an error only if a row gets there. */
+static void check_argument(struct checker *k, struct expr **place, uint32_t types)
+{
+    static const struct gfunction mismatch = {"mismatch", 2, 2, .run = fail_late};
+    struct expr *e = *place;
+    if (e->kind == EXPR_VARIABLE) check__expr(k, e, GV_ANY);
+    if (e->kind == EXPR_VARIABLE && (e->types & (types | ~(TYPES_ENTITY | GV_BIT(GV_PATH)))) == 0) {
+        struct expr *expected = expr_new(k->cc, EXPR_LITERAL, e->at, NULL, NULL);
+        expected->value = gv_int(types);
+        *place = expr_new(k->cc, EXPR_FUNCTION, e->at, e, expected);
+        (*place)->function = &mismatch;
+        k->statement->extension =
+            "Type mismatch: a function gets a node, an edge or a path that it cannot take";
+    }
+    check__expr(k, *place, types);
+}
+
 static uint32_t check_function(struct checker *k, struct expr *e)
 {
+    expr_need_arguments(k->cc, e, e->function->name, e->function->args_min, e->function->args_max);
+    if (expr_calls(e, "relationships") || expr_calls(e, "length")) take_chain_as_path(k, e);
     for (uint32_t i = 0; i < e->args.count; i++)
-        check__expr(k, e->args.at[i], gfunction_takes(e->function, i));
+        check_argument(k, &e->args.at[i], gfunction_takes(e->function, i));
     if (e->function->random) mark_random(k, e);
     return e->function->returns != 0 ? e->function->returns : GV_ANY;
 }
@@ -232,10 +273,13 @@ void check__expr_because(struct checker *k, struct expr *e, uint32_t types, cons
 {
     if (e == NULL) return;
     compiler_work(k->cc, 1);
-    if (e->kind == EXPR_SUBQUERY && e->op == SUBQUERY_PATTERN && types != BOOL)
-        compiler_fail(k->cc, e->at,
-                      "A pattern can only be a condition: write EXISTS { … }, COUNT { … } or "
-                      "[pattern | value]");
+    if (e->kind == EXPR_SUBQUERY && e->op == SUBQUERY_PATTERN && types != BOOL && e->types == 0) {
+        /* As in FalkorDB, a pattern that is no condition is the list of its paths. */
+        e->op = SUBQUERY_COLLECT;
+        subquery_return(k->cc, e, NULL);
+        k->statement->extension = "A pattern can only be a condition: write EXISTS { … }, COUNT { "
+                                  "… } or [pattern | value]";
+    }
     if (e->types == 0) { /* the b of a < b < c comes by twice */
         const struct rule *rule = &rules[e->kind];
         if (rule->check == NULL) check_args(k, e, rule->takes);

@@ -72,6 +72,36 @@ static void read_columns(struct checker *k, const struct clause *c, struct expr 
         read_columns(k, c, &e->args.at[i], beside_aggregate);
 }
 
+/* Tells whether it reads a variable of this query from before the clause, or else one of the clause's columns. */
+static bool reads_variable(struct checker *k, const struct clause *c, const struct expr *e,
+                           bool old)
+{
+    compiler_work(k->cc, 1);
+    if (old && find_computed(k, c, e, false) != NULL) return false;
+    if (e->kind == EXPR_VARIABLE)
+        return !e->variable->local && e->variable->slot >= k->frame->first_slot &&
+               (e->variable->slot < c->first_slot) == old;
+    for (uint32_t i = 0; i < e->args.count; i++)
+        if (reads_variable(k, c, e->args.at[i], old)) return true;
+    return false;
+}
+
+/* FalkorDB lets DISTINCT sort by what is no column. Many rows become one, so the key is the first of their values in that order. */
+static bool aggregate_key(struct checker *k, struct clause *c, struct sort_key *key)
+{
+    if (key->expr->random || !reads_variable(k, c, key->expr, true) ||
+        reads_variable(k, c, key->expr, false))
+        return false;
+    struct expr *first = expr_new(k->cc, EXPR_AGGREGATE, key->expr->at, key->expr, NULL);
+    first->op = key->descending ? AGG_MAX : AGG_MIN;
+    first->variable = check__declare(k, NULL, GV_ANY);
+    APPEND(k->cc, c->aggregates, first);
+    key->expr = expr_of_variable(k->cc, first->variable);
+    k->statement->extension =
+        "After DISTINCT, ORDER BY cannot reference variables not projected: make them columns";
+    return true;
+}
+
 static int by_name(const void *a, const void *b)
 {
     return bytes_compare(((const struct item *)a)->symbol->text,
@@ -150,7 +180,8 @@ void check__projection(struct checker *k, struct clause *c)
         k->no_aggregates = groups ? NULL : "failed to map aggregation expression to a column, so ";
         check__expr(k, *key, GV_ANY);
         k->no_aggregates = NULL;
-        if (groups || c->distinct) read_columns(k, c, key, (*key)->aggregates);
+        if (groups || (c->distinct && !aggregate_key(k, c, &c->order.at[i])))
+            read_columns(k, c, key, (*key)->aggregates);
     }
     k->aggregates = NULL;
     c->where_step = ++k->step;

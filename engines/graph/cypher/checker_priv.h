@@ -26,6 +26,7 @@ struct checker {
     struct exprs *aggregates;      /* where they are listed; NULL where none may stand */
     const char *no_aggregates;     /* Says why none may, if there is a special reason. */
     const struct symbol *creating; /* The name of the new element whose properties are checked. */
+    bool merges_node;              /* That element is a node of a MERGE. */
 };
 
 /* scope.c */

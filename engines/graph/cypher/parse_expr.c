@@ -1,5 +1,6 @@
 /* engines/graph/cypher/parse_expr.c: expressions, by precedence climbing. Every form that holds a pattern becomes a subquery. */
 #include "engines/graph/cypher/parser_priv.h"
+#include "engines/graph/udf/udf.h"
 
 enum level {
     LEVEL_OR,
@@ -167,10 +168,32 @@ static struct expr *parse_case(struct parser *p)
     return e;
 }
 
+/* Returns the first '|' inside the current brackets, or NULL. */
+static const struct token *find_bar(struct parser *p)
+{
+    const struct token *t = p->t;
+    for (; t->kind != ']' && t->kind != ')' && t->kind != '|' && t->kind != TOKEN_END;
+         t += t->span + 1)
+        compiler_work(p->cc, 1);
+    return t->kind == '|' ? t : NULL;
+}
+
+/* The form of reduce() is hard to remember, so its errors show it. */
+static void check_reduce_form(struct parser *p)
+{
+    const char *form = "write reduce(total = 0, x IN list | total + x)";
+    const struct token *bar = find_bar(p);
+    if (bar == NULL)
+        compiler_fail(p->cc, p->t->start, "Unknown function 'reduce' of values: %s", form);
+    if (p->t[1].kind != '=')
+        compiler_fail(p->cc, bar->start, "Invalid input '|' without a total: %s", form);
+}
+
 static struct expr *parse_iteration(struct parser *p, uint8_t op)
 {
     struct expr *total = NULL, *initial = NULL;
     if (op == EACH_REDUCE) {
+        check_reduce_form(p);
         total = parse__variable(p);
         expect(p, '=');
         initial = parse__expr(p);
@@ -208,28 +231,17 @@ static struct expr *match_subquery(struct parser *p, uint8_t op, struct clause *
     return e;
 }
 
-static struct expr *returning(struct parser *p, struct expr *subquery, struct expr *result)
-{
-    struct clause *c = NEW(p->cc, struct clause);
-    c->kind = CLAUSE_RETURN;
-    c->at = result->at;
-    APPEND(p->cc, c->items, ((struct item){.at = result->at, .expr = result}));
-    struct branch *b = &subquery->query->branches.at[0];
-    b->last = b->first->next = c;
-    return subquery;
-}
-
 static struct expr *parse_pattern_expr(struct parser *p)
 {
     struct clause *match;
     struct expr *e = match_subquery(p, SUBQUERY_PATTERN, &match);
     struct path *path = parse__path(p);
     APPEND(p->cc, match->paths, path);
-    if (path->shortest == SHORTEST_NO) return e;
+    e->query->is_pattern = path->shortest == SHORTEST_NO;
+    if (e->query->is_pattern) return e;
     e->op = path->shortest == SHORTEST_ONE ? SUBQUERY_FIRST : SUBQUERY_COLLECT;
-    struct expr *result = make(p, EXPR_VARIABLE, 0, NULL);
-    result->symbol = path->symbol = NEW(p->cc, struct symbol);
-    return returning(p, e, result);
+    subquery_return(p->cc, e, NULL);
+    return e;
 }
 
 static const struct token *after_path_name(const struct token *t)
@@ -263,24 +275,15 @@ static bool is_comprehension(struct parser *p)
 static struct expr *parse_list(struct parser *p)
 {
     if (is_comprehension(p)) return parse_iteration(p, EACH_COLLECT);
-    if (!parse__is_pattern(after_path_name(p->t)))
+    if (!parse__is_pattern(after_path_name(p->t)) || find_bar(p) == NULL)
         return parse_arguments(p, make(p, EXPR_LIST, 0, NULL), ']');
     struct clause *match;
     struct expr *e = match_subquery(p, SUBQUERY_COLLECT, &match);
     parse__match(p, match);
     expect(p, '|');
-    returning(p, e, parse__expr(p));
+    subquery_return(p->cc, e, parse__expr(p));
     expect(p, ']');
     return e;
-}
-
-static void need_arguments(struct parser *p, const struct expr *e, const char *name, uint32_t min,
-                           uint32_t max)
-{
-    uint32_t count = e->args.count;
-    if (count < min || (count > max && max != UINT8_MAX))
-        compiler_fail(p->cc, e->at, "Received %u arguments to function '%s', expected at %s %u",
-                      count, name, count < min ? "least" : "most", count < min ? min : max);
 }
 
 static struct expr *parse_aggregate(struct parser *p, uint8_t op)
@@ -292,7 +295,7 @@ static struct expr *parse_aggregate(struct parser *p, uint8_t op)
     }
     e->distinct = take_word(p, "DISTINCT");
     uint32_t count = op >= AGG_PERCENTILE_CONT ? 2 : 1;
-    need_arguments(p, parse_arguments(p, e, ')'), aggregate_names[op], count, count);
+    expr_need_arguments(p->cc, parse_arguments(p, e, ')'), aggregate_names[op], count, count);
     return e;
 }
 
@@ -313,6 +316,7 @@ static struct expr *parse_exists(struct parser *p)
     if (e->kind != EXPR_SUBQUERY || e->op != SUBQUERY_PATTERN)
         return make(p, EXPR_NOT, 0, make(p, EXPR_IS_NULL, 0, e));
     e->op = SUBQUERY_EXISTS;
+    e->query->is_pattern = false;
     return e;
 }
 
@@ -321,20 +325,29 @@ static struct expr *parse_call(struct parser *p)
     uint8_t op;
     if (take_opening(p, aggregate_names, '(', &op)) return parse_aggregate(p, op);
     if (take_opening(p, iteration_words, '(', &op)) return parse_iteration(p, op);
-    if (parse__shortest_kind(p->t) != SHORTEST_NO) return parse_pattern_expr(p);
+    if (parse__shortest_kind(p->t) != SHORTEST_NO) {
+        if (p->t[1].kind == '(' && p->t[2].kind == '(') return parse_pattern_expr(p);
+        compiler_fail(p->cc, p->t->start,
+                      "Unknown function '%.*s' of values: give it a pattern, such as (a)-[*]->(b)",
+                      QUOTED(p->t->text));
+    }
     if (take_word(p, "EXISTS")) return parse_exists(p);
     if (take_opening(p, (const char *const[]){"PREV", NULL}, '(', &op)) {
         struct expr *previous = parse_arguments(p, make(p, EXPR_PREVIOUS, 0, NULL), ')');
-        need_arguments(p, previous, "prev", 1, 1);
+        expr_need_arguments(p->cc, previous, "prev", 1, 1);
         return previous;
     }
     struct expr *e = make(p, EXPR_FUNCTION, 0, NULL);
     struct bytes name = parse__dotted_name(p);
-    const struct gfunction *f = e->function = gfunction_find(name);
+    const struct gfunction *f = gfunction_find(name);
+    if (f == NULL && gudf_source != NULL && gudf_source->has(name)) {
+        f = &gudf_call;
+        expr_add(p->cc, e, literal(p, gv_string(name)));
+    }
+    e->function = f;
     if (f == NULL) compiler_fail(p->cc, e->at, "Unknown function '%.*s'", QUOTED(name));
     expect(p, '(');
-    need_arguments(p, parse_arguments(p, e, ')'), f->name, f->args_min, f->args_max);
-    return e;
+    return parse_arguments(p, e, ')');
 }
 
 static struct expr *parse_named(struct parser *p)
@@ -405,6 +418,10 @@ struct expr *parse__postfix(struct parser *p)
     struct expr *e = parse__atom(p);
     while (take(p, '.') || take(p, '['))
         e = p->t[-1].kind == '.' ? parse_property(p, e) : parse_subscript(p, e);
+    if (p->t->kind == '{' && e->kind == EXPR_LITERAL)
+        compiler_fail(
+            p->cc, p->t->start,
+            "Encountered unhandled type: a map projection begins with a variable, as in n {.name}");
     return measured(p, e);
 }
 

@@ -139,6 +139,34 @@ static struct access seek_any(const struct planner *p, struct access scan, const
     return all;
 }
 
+/* Like plan__is_ready(), but it allows functions such as rand(). */
+static bool can_be_drawn(const struct planner *p, const struct expr *e)
+{
+    if (!e->random) return plan__is_ready(p, e);
+    if (e->kind != EXPR_FUNCTION && e->kind != EXPR_OPERATE) return false;
+    for (uint32_t i = 0; i < e->args.count; i++)
+        if (!can_be_drawn(p, e->args.at[i])) return false;
+    return true;
+}
+
+/* `id(v) = toInteger(rand() * n)` picks an entity at random, so the number is drawn once rather than for each entity. */
+static struct access seek_drawn(const struct planner *p, const struct seek *scan,
+                                struct condition *condition)
+{
+    const struct expr *e = condition->expr;
+    for (int side = 0; e->kind == EXPR_COMPARE && e->op == GV_EQ && side < 2; side++) {
+        const struct expr *subject = e->args.at[side], *value = e->args.at[!side];
+        if (expr_calls(subject, "id") && expr_is(subject->args.at[0], scan->variable) &&
+            can_be_drawn(p, value))
+            return (struct access){
+                .type = scan->edges ? &op_edge_id_seek : &op_id_seek,
+                .seek = {.variable = scan->variable, .edges = scan->edges, .equal = value},
+                .cost = SHARE_EQUAL / 2,
+                .implied[1] = condition};
+    }
+    return (struct access){0};
+}
+
 /* What the condition makes of a scan; no type if it does not help. */
 static struct access narrow(const struct builder *b, struct access scan,
                             struct condition *condition)
@@ -147,6 +175,8 @@ static struct access narrow(const struct builder *b, struct access scan,
     if (condition->expr->kind == EXPR_OR && !p->plan->no_optimizer)
         return seek_any(p, scan, condition->expr);
     struct access a = seek_by(p, scan, condition->expr);
+    if (a.type == NULL && condition->expr->random && !p->plan->no_optimizer)
+        return seek_drawn(p, &scan.seek, condition);
     if (a.seek.among != NULL) a.implied[1] = condition;
     if (a.type == NULL && a.seek.key != NULL && a.seek.equal != NULL && !a.seek.edges &&
         b->stable && (b->many || b->repeated) && !p->plan->no_optimizer) {

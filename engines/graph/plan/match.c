@@ -231,7 +231,9 @@ static const struct seek *seek_of_target(struct matcher *m, const struct element
     if (m->p->plan->no_optimizer || m->p->bindings[node->variable->slot].uses.count == 0)
         return NULL;
     struct access a = plan__access(m->b, node, false);
-    if (a.seek.equal == NULL || (a.type != &op_index_scan && a.type != &op_id_seek)) return NULL;
+    if (a.seek.equal == NULL || a.seek.equal->random ||
+        (a.type != &op_index_scan && a.type != &op_id_seek))
+        return NULL;
     struct seek *seek = NEW(m->cc, struct seek);
     *seek = a.seek;
     return seek;

@@ -88,7 +88,9 @@ static bool parse(struct gquery *q)
     struct bytes text =
         bytes_view(q->text.data + q->parameters.end, q->text.len - q->parameters.end);
     q->statement = cache_statement(&q->c, &q->cache->statements, text, &q->was_cached);
-    return q->statement != NULL;
+    if (q->statement == NULL) return false;
+    const char *extension = q->statement->statement.extension;
+    return !q->c.strict || extension == NULL || gctx_fail(&q->c, "SyntaxError: %s", extension);
 }
 
 static bool bind_parameters(struct gquery *q, struct gvalue *values)
@@ -175,6 +177,7 @@ struct gquery *gquery_new(struct gquery_cache *cache, struct bytes text,
               .fuel = WORK_BETWEEN_CLOCKS,
               .refuel = refuel,
               .now_us = options->now_us,
+              .strict = options->strict,
               .random = options->seed},
         .cache = cache,
         .fiber = fiber,
@@ -198,6 +201,7 @@ enum gquery_state gquery_step(struct gquery *q, uint32_t budget_us)
 {
     if (q->state == GQUERY_DONE || q->state == GQUERY_FAILED) return q->state;
     q->budget_us = budget_us;
+    q->c.holds_thread = budget_us == 0;
     q->slice_started = clock_ticks();
     fiber_resume(q->fiber);
     return q->state;

@@ -19,6 +19,7 @@ enum gquery_mode { GQUERY_RUN, GQUERY_EXPLAIN, GQUERY_PROFILE };
 struct gquery_options {
     enum gquery_mode mode;
     bool no_indexes, no_optimizer; /* the same rows the slow way */
+    bool strict;                   /* It refuses what openCypher forbids. */
     uint64_t timeout_ms;           /* since gquery_new(); 0: none */
     size_t memory_bytes_max;       /* 0: no cap */
     struct work_memory memory;     /* empty; it names the workspace */

@@ -253,7 +253,10 @@ static bool forest_options(struct gctx *c, struct gvalue map, struct forest *f,
         return gctx_fail(
             c, "ArgumentError: weightAttribute names no property: see CALL db.propertyKeys()");
     return gfollow_names(c, GRAPH_LABELS, label_names, labels) &&
-           gfollow_names(c, GRAPH_TYPES, types, &f->types);
+           gfollow_names(c, GRAPH_TYPES, types, &f->types) &&
+           (gidset_find(&f->types, GRAPH_NONE) == NULL ||
+            gctx_fail(c, "ArgumentError: relationshipTypes names an unknown type: see CALL "
+                         "db.relationshipTypes()"));
 }
 
 bool gproc__forest(struct gctx *c, struct gprocedure_call *call)

@@ -1,8 +1,11 @@
 /* engines/graph/procedures/procedures.c: the table of procedures. Names, arguments and columns are FalkorDB's. */
 #include "engines/graph/procedures/procedures_priv.h"
+#include "engines/graph/udf/udf.h"
 
 #include <inttypes.h>
 #include <stdio.h>
+
+#include "shard/resp/fields.h"
 
 static gproc_run list_procedures, list_functions;
 
@@ -76,6 +79,33 @@ static bool yield_function(struct gctx *c, struct gprocedure_call *call, const s
                                          gv_bool(f->args_max == UINT8_MAX), gv_bool(false)});
 }
 
+static bool list_user_functions(struct gctx *c, struct gprocedure_call *call)
+{
+    char names[GV_TYPE_NAMES_BYTES];
+    struct gvalue libraries = gv_null(), any = gv_string(bytes_of(gv_type_names(GV_ANY, names)));
+    if (!gv_copy(c, &c->scratch, &any) || (c->memory.tenant == 0 && !gudf_libraries(c, &libraries)))
+        return false;
+    for (uint32_t i = 0; i < libraries.len; i++) {
+        const struct gvalue *library = libraries.items[i].items;
+        for (struct bytes rest = gv_bytes(library[3]); rest.len > 0;) {
+            struct gtext name = {.c = c};
+            gtext_add(&name, gv_bytes(library[1]));
+            gtext_add(&name, BYTES_LIT("."));
+            gtext_add(&name, fields_cut(&rest, ','));
+            struct gvalue row[] = {gv_string(bytes_view(name.data, name.len)),
+                                   any,
+                                   gv_list(NULL, 0),
+                                   gv_bool(false),
+                                   gv_bool(false),
+                                   gv_bool(false),
+                                   gv_bool(true),
+                                   gv_bool(true)};
+            if (c->failed || !call->yield(call, row)) return false;
+        }
+    }
+    return true;
+}
+
 static bool list_functions(struct gctx *c, struct gprocedure_call *call)
 {
     static const struct gfunction aggregates[] = {
@@ -101,7 +131,7 @@ static bool list_functions(struct gctx *c, struct gprocedure_call *call)
         if (!yield_function(c, call, &aggregates[i])) return false;
     for (uint32_t i = 0; gfunction_at(i) != NULL; i++)
         if (!yield_function(c, call, gfunction_at(i))) return false;
-    return true;
+    return list_user_functions(c, call);
 }
 
 bool gproc__expect(struct gctx *c, const char *what, struct gvalue v, enum gv_type type)

@@ -318,7 +318,7 @@ struct graph_txn *graph_begin(struct graph *g, bool writes)
     grecord_draft_init(&t->draft);
     buf_init(&t->kept, MEM_EXEC);
     buf_init(&t->effect, MEM_EXEC);
-    buf_init(&t->created_edges, MEM_EXEC);
+    gheap_init(&t->deleted_pages, 0);
     buf_init(&t->unchecked, MEM_EXEC);
     return t;
 }
@@ -333,7 +333,7 @@ bool graph__charge(struct gctx *c)
     struct graph_txn *t = c->txn;
     assert(t->writes);
     size_t bytes = t->heap.fresh_bytes + t->heap.fresh.len + t->heap.retired.len + t->effect.len +
-                   t->created_edges.len + t->unchecked.len;
+                   t->deleted_pages.fresh_bytes + t->unchecked.len;
     c->bytes += bytes - t->charged;
     t->charged = bytes;
     c->fresh_bytes = t->heap.fresh_bytes;
@@ -377,7 +377,7 @@ static void end_writer(struct graph *g, struct graph_txn *t)
     }
     grecord_draft_free(&t->draft);
     buf_free(&t->effect);
-    buf_free(&t->created_edges);
+    discard(g, &t->deleted_pages.fresh, 0);
     buf_free(&t->unchecked);
 }
 

@@ -1,6 +1,4 @@
 /* Names, nodes and edges as a transaction sees them. */
-#include <stdlib.h>
-
 #include "engines/graph/store/store_priv.h"
 #include "shard/base/hash.h"
 
@@ -35,11 +33,13 @@ bool graph_exists(const struct graph_txn *t, struct gvalue entity)
     return gslots_find(&t->now.entities[entity.type == GV_EDGE], entity.id) != NULL;
 }
 
-/* What the statement deleted reads as it was at the start. */
+/* What the statement deleted reads as it was just before. */
 static const union gslot *last_seen(const struct graph_txn *t, bool edge, uint32_t id)
 {
     const union gslot *slot = gslots_find(&t->now.entities[edge], id);
-    return likely(slot != NULL) ? slot : gslots_find(&t->base.entities[edge], id);
+    if (likely(slot != NULL)) return slot;
+    slot = gslots_find(&t->deleted[edge], id);
+    return slot != NULL ? slot : gslots_find(&t->base.entities[edge], id);
 }
 
 const struct grecord *graph__record(const struct graph_txn *t, struct gvalue entity)
@@ -56,21 +56,11 @@ void graph_prefetch(const struct graph_txn *t, const struct graph_hop *hops, uin
     }
 }
 
-static int by_id(const void *id, const void *created)
-{
-    uint32_t a = *(const uint32_t *)id, b = ((const struct gcreated_edge *)created)->id;
-    return (a > b) - (a < b);
-}
-
 struct graph_edge graph_edge(const struct graph_txn *t, uint32_t edge)
 {
     const union gslot *slot = last_seen(t, true, edge);
-    if (slot != NULL)
-        return (struct graph_edge){slot->edge.source, slot->edge.target, slot->edge.type};
-    const struct gcreated_edge *gone = bsearch(
-        &edge, t->created_edges.data, t->created_edges.len / sizeof *gone, sizeof *gone, by_id);
-    assert(gone != NULL);
-    return gone->edge;
+    assert(slot != NULL);
+    return (struct graph_edge){slot->edge.source, slot->edge.target, slot->edge.type};
 }
 
 bool graph_has_label(const struct graph_txn *t, uint32_t node, uint32_t label)

@@ -21,8 +21,8 @@ uint32_t graph_name_count(const struct graph_txn *t, enum graph_names kind);
  * Plans are cached under it. */
 uint64_t graph_schema_stamp(const struct graph_txn *t);
 
-/* ---- reading. `entity` is a GV_NODE or GV_EDGE. What this statement deleted may be asked for: an edge keeps its ends and
- * type, and no id is given out again before the statement ends. */
+/* ---- reading. `entity` is a GV_NODE or GV_EDGE. What this statement deleted reads as it was just before,
+ * and no id is given out again before the statement ends. */
 struct graph_edge {
     uint32_t source, target, type;
 };

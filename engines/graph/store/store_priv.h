@@ -47,15 +47,13 @@ struct graph_txn {
     struct gheap heap;
     struct grecord_draft draft;
     struct buf effect;
-    struct buf created_edges; /* struct gcreated_edge, by id */
-    struct buf unchecked;     /* entities that a constraint has yet to look at */
-    uint32_t next_id[2];      /* ids below were in use at its start, or were given out since */
-    size_t charged;           /* to the query's memory */
+    /* The last slots of deleted nodes and edges, where they differ from those of `base`. Their pages are never committed. */
+    struct gslots deleted[2];
+    struct gheap deleted_pages;
+    struct buf unchecked; /* entities that a constraint has yet to look at */
+    uint32_t next_id[2];  /* ids below were in use at its start, or were given out since */
+    size_t charged;       /* to the query's memory */
     uint64_t counters[GRAPH_COUNTER_COUNT];
-};
-struct gcreated_edge {
-    uint32_t id;
-    struct graph_edge edge;
 };
 
 /* The key of an edge in the hops of one end; the entry's id is the other end. */

@@ -157,10 +157,7 @@ bool graph_create_node(struct gctx *c, const uint32_t *labels, uint32_t label_co
 bool graph_create_edge(struct gctx *c, struct graph_edge edge,
                        const struct graph_property *properties, uint32_t count, uint32_t *id_out)
 {
-    if (!prepare(c, true, properties, count, id_out)) return false;
-    struct gcreated_edge note = {*id_out, edge};
-    buf_add(&c->txn->created_edges, &note, sizeof note);
-    return graph__put_edge(c, *id_out, edge);
+    return prepare(c, true, properties, count, id_out) && graph__put_edge(c, *id_out, edge);
 }
 
 /* ---- changing */
@@ -232,6 +229,17 @@ bool graph_set_label(struct gctx *c, uint32_t node, uint32_t label, bool present
 
 /* ---- deleting */
 
+/* The statement can still read what it deletes. `base` has that, unless the statement has created or changed it. */
+static void keep_readable(struct graph_txn *t, bool edge, uint32_t id)
+{
+    const union gslot *slot = graph__slot(&t->now.entities[edge], id);
+    const union gslot *first = gslots_find(&t->base.entities[edge], id);
+    struct grecord *r = graph__slot_record(slot, edge);
+    if (t->replays || (first != NULL && graph__slot_record(first, edge) == r)) return;
+    if (r != NULL) gheap_lend(&t->heap, &r->head);
+    *gslots_open(&t->deleted_pages, &t->deleted[edge], id) = *slot;
+}
+
 /* An edge, or a node without edges. */
 static bool remove_entity(struct gctx *c, struct gvalue entity)
 {
@@ -243,6 +251,7 @@ static bool remove_entity(struct gctx *c, struct gvalue entity)
     if (edge) link_edge(t, entity.id, graph_edge(t, entity.id), false);
     for (uint32_t i = 0; i < v.label_count; i++)
         link_label(t, entity.id, v.labels[i], false);
+    keep_readable(t, edge, entity.id);
     retire_record(t, r);
     gslots_remove(&t->heap, &t->now.entities[edge], entity.id);
     t->counters[edge ? GRAPH_EDGES_DELETED : GRAPH_NODES_DELETED]++;

@@ -34,6 +34,8 @@ struct gctx {
         uint32_t from_key, to_key;
         bool on;
     } valid;
+    bool holds_thread; /* It is never suspended, as in MULTI. */
+    bool strict;       /* What openCypher forbids and FalkorDB allows is an error. */
     bool failed;
     char error[GRAPH_ERROR_BYTES];
 };

@@ -9,7 +9,7 @@
 
 static bool check_exists(struct gctx *c, struct gvalue entity)
 {
-    return graph_exists(c->txn, entity) ||
+    return !c->strict || graph_exists(c->txn, entity) ||
            gctx_fail(c,
                      "EntityNotFound: %s %u was deleted by this query: read it before the DELETE",
                      gv_type_name(entity.type), entity.id);

@@ -18,7 +18,9 @@ uint32_t gfunction_takes(const struct gfunction *f, uint32_t index)
 {
     uint32_t takes = f->takes[index < 2 ? index : 2];
     if (takes == 0) return GV_ANY;
-    return index > 0 && (takes & (T_STRING | T_LIST)) == 0 ? takes : takes | GV_BIT(GV_NULL);
+    bool is_count = (takes & (T_STRING | T_LIST)) == 0,
+         is_labels = takes == T_LIST && f->takes[0] == T_NODE;
+    return index > 0 && (is_count || is_labels) ? takes : takes | GV_BIT(GV_NULL);
 }
 
 const struct gfunction *gfunction_find(struct bytes name)

@@ -106,6 +106,14 @@ const char *gv_type_names(uint32_t types, char out[static GV_TYPE_NAMES_BYTES]);
 /* Replaces what *v points to by a deep copy in `pool`. */
 bool gv_copy(struct gctx *c, struct gpool *pool, struct gvalue *v);
 
+/* A string that grows in the query's memory. Adding does nothing once the query has failed. */
+struct gtext {
+    struct gctx *c;
+    uint8_t *data;
+    size_t len, room;
+};
+void gtext_add(struct gtext *t, struct bytes more);
+
 /* toString() of a boolean, number, string, point or temporal value. */
 bool gv_to_string(struct gctx *c, struct gvalue v, struct gvalue *out);
 /* vecf32() of a vector or a list of numbers; the Euclidean or cosine distance of two such. */
@@ -162,7 +170,7 @@ bool gv_negate(struct gctx *c, struct gvalue a, struct gvalue *out);
 /* list[from..to]; for an end left out the caller passes 0 or INT64_MAX. */
 bool gv_slice(struct gctx *c, struct gvalue list, struct gvalue from, struct gvalue to,
               struct gvalue *out);
-/* v.key of null, a map, node, edge, point or temporal value; fails for other types and deleted entities. */
+/* v.key of null, a map, node, edge, point or temporal value; fails for other types. */
 bool gv_property(struct gctx *c, struct gvalue v, struct bytes key, struct gvalue *out);
 /* properties(v): of null, a map, node or edge. */
 bool gv_properties(struct gctx *c, struct gvalue v, struct gvalue *out);
@@ -178,7 +186,7 @@ struct gfunction {
     bool takes_null;  /* else a null argument gives null without a call */
     bool (*run)(struct gctx *c, const struct gvalue *args, uint32_t count, struct gvalue *out);
 };
-/* The types that an error names for that argument. As in FalkorDB, it leaves out Null for a count or a position. */
+/* The types that an error names for that argument. As in FalkorDB, it leaves out Null for a count, a position or labels. */
 uint32_t gfunction_takes(const struct gfunction *f, uint32_t index);
 /* The functions in a fixed order, and NULL after the last. */
 const struct gfunction *gfunction_at(uint32_t index);

@@ -59,13 +59,6 @@ void *gv__alloc(struct gctx *c, size_t count, size_t size);
 bool gv__fill(struct gctx *c, void *target, const void *source, size_t bytes);
 /* A string or blob with a copy of these bytes. */
 bool gv__make(struct gctx *c, uint8_t type, struct bytes content, struct gvalue *out);
-/* A string that grows in the query's memory. Adding does nothing once the query has failed. */
-struct gtext {
-    struct gctx *c;
-    uint8_t *data;
-    size_t len, room;
-};
-void gtext_add(struct gtext *t, struct bytes more);
 /* The offset of the next `part` from `from` on; SIZE_MAX if there is none, or if the query failed. */
 size_t gv__search(struct gctx *c, struct bytes text, size_t from, struct bytes part);
 bool gv__matches(struct gctx *c, struct bytes text, struct bytes pattern, struct gvalue *out);

@@ -11,6 +11,7 @@
 #include "shard/journal/record.h"
 #include "shard/rdb/form.h"
 #include "shard/rdb/rdb.h"
+#include "shard/script/library.h"
 #include "shard/types/stream.h"
 
 #define TRY_FIELDS_MAX 1024u /* Lua's unpack() handles only a few thousand values. */
@@ -394,9 +395,14 @@ static bool add_deletions(struct buf *out, const struct effect *e)
 
 /* ---- Choosing the translation for each kind of effect. */
 
+/* Redis has no JavaScript. It skips a FUNCTION inside TRY, because its scripts may not call that. */
 static bool add_function(struct buf *out, const struct effect *e)
 {
-    if (e->head->opcode == OP_FUNCTION_LOAD)
+    if (e->head->opcode == OP_FUNCTION_LOAD && rdb_library_is_javascript(e->args[0]))
+        COMMAND(out, TRY, WORD("FUNCTION"), WORD("LOAD"), WORD("REPLACE"), e->args[0]);
+    else if (e->head->opcode == OP_FUNCTION_DELETE && libraries_have_javascript(e->args[0]))
+        COMMAND(out, TRY, WORD("FUNCTION"), WORD("DELETE"), e->args[0]);
+    else if (e->head->opcode == OP_FUNCTION_LOAD)
         COMMAND(out, WORD("FUNCTION"), WORD("LOAD"), WORD("REPLACE"), e->args[0]);
     else
         COMMAND_WITH(out, e->args, e->argc, WORD("FUNCTION"),

@@ -1,0 +1,184 @@
+/* engines/graph/udf/engine.c: the main function of a JavaScript process. It loads JavaScriptCore, which is an optional package,
+ * and runs runtime.js on the messages of standard input. The language has no input or output of its own, the process can open
+ * no file or socket, and a timer ends it if it takes too much memory or outlives the node. */
+#include <dlfcn.h>
+#include <fcntl.h>
+#include <sched.h>
+#include <signal.h>
+#include <stdlib.h>
+#include <sys/prctl.h>
+#include <sys/resource.h>
+#include <sys/time.h>
+#include <unistd.h>
+
+#include "engines/graph/udf/udf_priv.h"
+#include "shard/base/buf.h"
+#include "shard/base/num.h"
+#include "udf_runtime.h"
+
+#define WATCH_US 2000
+#define READ_BYTES 65536u
+
+/* JavaScriptCore's C API. All its references are opaque pointers. */
+typedef const void *js_ref;
+typedef js_ref js_native(js_ref context, js_ref function, js_ref self, size_t count,
+                         const js_ref *args, js_ref *error_out);
+// clang-format off
+#define JS_FUNCTIONS(X) \
+    X(js_ref, JSGlobalContextCreate, (js_ref)) \
+    X(js_ref, JSEvaluateScript, (js_ref, js_ref, js_ref, js_ref, int, js_ref *)) \
+    X(js_ref, JSObjectCallAsFunction, (js_ref, js_ref, js_ref, size_t, const js_ref *, js_ref *)) \
+    X(js_ref, JSObjectMakeFunctionWithCallback, (js_ref, js_ref, js_native *)) \
+    X(js_ref, JSStringCreateWithUTF8CString, (const char *)) \
+    X(size_t, JSStringGetMaximumUTF8CStringSize, (js_ref)) \
+    X(size_t, JSStringGetUTF8CString, (js_ref, char *, size_t)) \
+    X(void, JSStringRelease, (js_ref)) \
+    X(js_ref, JSValueMakeString, (js_ref, js_ref)) \
+    X(js_ref, JSValueToStringCopy, (js_ref, js_ref, js_ref *))
+#define DECLARE(result, name, arguments) result (*name) arguments;
+#define FIND(result, name, arguments) if ((*(void **)&js.name = dlsym(library, #name)) == NULL) return false;
+// clang-format on
+static struct {
+    JS_FUNCTIONS(DECLARE)
+} js;
+
+static bool load_engine(void)
+{
+    void *library = dlopen("libjavascriptcoregtk-4.1.so.0", RTLD_NOW | RTLD_LOCAL);
+    if (library == NULL) return false;
+    JS_FUNCTIONS(FIND)
+    return true;
+}
+
+/* ---- limits */
+
+static struct {
+    pid_t node;
+    int statm;
+    uint64_t pages_max;
+} watched;
+
+/* It is safe in a signal handler. The fields are the total, the resident and the file-backed pages. */
+static uint64_t private_pages(void)
+{
+    char text[128];
+    uint64_t fields[3] = {0};
+    ssize_t len = pread(watched.statm, text, sizeof text, 0);
+    for (ssize_t i = 0, field = 0; i < len && field < 3; i++)
+        if (text[i] == ' ')
+            field++;
+        else
+            fields[field] = 10 * fields[field] + (uint64_t)(text[i] - '0');
+    return fields[1] - fields[2];
+}
+
+static void watch(int signal_number)
+{
+    (void)signal_number;
+    if (getppid() != watched.node) _exit(0);
+    if (private_pages() > watched.pages_max) _exit(UDF_EXIT_MEMORY);
+}
+
+/* The timer counts CPU time, so an idle process does not wake up. */
+static bool confine(uint64_t bytes)
+{
+    const struct itimerval timer = {.it_interval.tv_usec = WATCH_US, .it_value.tv_usec = WATCH_US};
+    const struct sigaction action = {.sa_handler = watch, .sa_flags = SA_RESTART};
+    watched.statm = open("/proc/self/statm", O_RDONLY | O_CLOEXEC);
+    watched.pages_max = private_pages() + bytes / (uint64_t)sysconf(_SC_PAGESIZE);
+    return watched.statm >= 0 && sigaction(SIGPROF, &action, NULL) == 0 &&
+           setitimer(ITIMER_PROF, &timer, NULL) == 0 &&
+           setrlimit(RLIMIT_NOFILE, &(struct rlimit){0}) == 0;
+}
+
+/* Undoes what the process has inherited from a shard's thread, and makes it the kernel's first choice when memory runs out. */
+static void leave_node(void)
+{
+    cpu_set_t cpus;
+    sigset_t none;
+    watched.node = getppid();
+    if (sched_getaffinity(watched.node, sizeof cpus, &cpus) == 0)
+        (void)sched_setaffinity(0, sizeof cpus, &cpus);
+    (void)signal(SIGINT, SIG_IGN); /* Ctrl-C reaches the whole process group. */
+    (void)sigemptyset(&none);
+    (void)sigprocmask(SIG_SETMASK, &none, NULL);
+    (void)prctl(PR_SET_NAME, "moon-udf");
+    (void)setrlimit(RLIMIT_CORE, &(struct rlimit){0});
+    int score = open("/proc/self/oom_score_adj", O_WRONLY | O_CLOEXEC);
+    if (score >= 0 && write(score, "1000", 4) >= 0) (void)close(score);
+}
+
+/* ---- the two functions that runtime.js gets */
+
+static struct buf message = {.tag = MEM_EXEC};
+
+static void write_message(js_ref text)
+{
+    size_t room = js.JSStringGetMaximumUTF8CStringSize(text);
+    char *at = (char *)buf_room(&message, room);
+    for (char *end = at + js.JSStringGetUTF8CString(text, at, room); at < end;) {
+        ssize_t n = write(STDOUT_FILENO, at, (size_t)(end - at));
+        if (n <= 0) _exit(0);
+        at += n;
+    }
+}
+
+/* Sends its argument, if it has one, and returns the next message. A message that is not UTF-8 comes as an empty string. */
+static js_ref exchange(js_ref context, js_ref function, js_ref self, size_t count,
+                       const js_ref *args, js_ref *error_out)
+{
+    (void)function;
+    (void)self;
+    js_ref text = count > 0 ? js.JSValueToStringCopy(context, args[0], error_out) : NULL;
+    if (count > 0 && text == NULL) _exit(UDF_EXIT_MEMORY);
+    if (text != NULL) {
+        write_message(text);
+        js.JSStringRelease(text);
+    }
+    while (message.len == 0 || message.data[message.len - 1] != 0) {
+        ssize_t n = read(STDIN_FILENO, buf_room(&message, READ_BYTES), READ_BYTES);
+        if (n <= 0) _exit(0);
+        message.len += (size_t)n;
+    }
+    text = js.JSStringCreateWithUTF8CString((const char *)message.data);
+    js_ref value = js.JSValueMakeString(context, text);
+    js.JSStringRelease(text);
+    message.len = 0;
+    if (message.cap > 4 * READ_BYTES) buf_free(&message);
+    return value;
+}
+
+/* Runs a script in the global scope. The arguments are its code and its name. */
+static js_ref evaluate(js_ref context, js_ref function, js_ref self, size_t count,
+                       const js_ref *args, js_ref *error_out)
+{
+    (void)self;
+    (void)count;
+    js_ref code = js.JSValueToStringCopy(context, args[0], NULL);
+    js_ref name = js.JSValueToStringCopy(context, args[1], NULL);
+    if (code == NULL || name == NULL) _exit(UDF_EXIT_MEMORY);
+    (void)js.JSEvaluateScript(context, code, NULL, name, 1, error_out);
+    js.JSStringRelease(code);
+    js.JSStringRelease(name);
+    return function;
+}
+
+int gudf_engine_main(const char *memory_limit)
+{
+    uint64_t bytes;
+    if (!num_parse_u64(bytes_of(memory_limit), &bytes)) return 1;
+    leave_node();
+    /* The interpreter needs no executable memory. The collector paces itself by what it takes for the machine's memory. */
+    (void)setenv("JSC_useJIT", "false", 1);
+    (void)setenv("JSC_useWasm", "false", 1);
+    (void)setenv("JSC_forceRAMSize", bytes <= UINT32_MAX ? memory_limit : "4294967295", 1);
+    if (!load_engine()) _exit(UDF_EXIT_NO_ENGINE);
+    js_ref context = js.JSGlobalContextCreate(NULL);
+    js_ref serve = js.JSEvaluateScript(
+        context, js.JSStringCreateWithUTF8CString((const char *)udf_runtime), NULL, NULL, 1, NULL);
+    const js_ref natives[] = {js.JSObjectMakeFunctionWithCallback(context, NULL, exchange),
+                              js.JSObjectMakeFunctionWithCallback(context, NULL, evaluate)};
+    if (serve != NULL && confine(bytes))
+        (void)js.JSObjectCallAsFunction(context, serve, NULL, COUNT_OF(natives), natives, NULL);
+    _exit(1);
+}
