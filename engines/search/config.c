@@ -12,11 +12,12 @@ struct search_settings search_settings = {.default_dialect = 2,
 
 static const struct option {
     const char *name, *help;
-    _Atomic int64_t *value; /* NULL: ON_TIMEOUT, which is no number */
+    _Atomic int64_t *value; /* NULL: ON_TIMEOUT or DEFAULT_SCORER, which take words. */
     int64_t min, max;
 } options[] = {
     {"DEFAULT_DIALECT", "The dialect of queries that name none", &search_settings.default_dialect,
      1, 4},
+    {"DEFAULT_SCORER", "The scorer of queries that name none", NULL, 0, 0},
     {"MAXAGGREGATERESULTS", "The most rows that LIMIT of FT.AGGREGATE may ask for",
      &search_settings.max_aggregate_results, -1, INT64_MAX},
     {"MAXEXPANSIONS", "Without effect: a pattern finds all its words",
@@ -33,10 +34,17 @@ static const struct option {
     {"TIMEOUT", "Query (search) timeout", &search_settings.timeout_ms, 0, INT32_MAX},
 };
 
+static bool is_scorer(const struct option *o)
+{
+    return strcmp(o->name, "DEFAULT_SCORER") == 0;
+}
+
 static void reply_value(struct reply *r, const struct option *o)
 {
     char number[NUM_I64_TEXT_MAX];
-    if (o->value == NULL)
+    if (is_scorer(o))
+        reply_bulk_text(r, text_scoring_name(search_settings.default_scorer));
+    else if (o->value == NULL)
         reply_bulk_text(r, search_settings.on_timeout == ON_TIMEOUT_FAIL ? "fail" : "return");
     else if (*o->value < 0)
         reply_bulk_text(r, "unlimited");
@@ -69,6 +77,12 @@ static void get(struct call *c, bool helps)
 static const char *set(const struct option *o, struct bytes value)
 {
     int64_t n;
+    enum text_scoring scorer;
+    if (is_scorer(o)) {
+        if (!text_scoring_named(value, &scorer)) return "Invalid default scorer value";
+        search_settings.default_scorer = scorer;
+        return NULL;
+    }
     if (o->value == NULL) {
         if (!bytes_is(value, "FAIL") && !bytes_is(value, "RETURN"))
             return "Invalid ON_TIMEOUT value";

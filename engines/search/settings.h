@@ -13,6 +13,7 @@ struct search_settings {
     _Atomic uint32_t on_timeout;
     _Atomic int64_t timeout_ms; /* of queries that name none; 0: never */
     _Atomic int64_t default_dialect;
+    _Atomic uint32_t default_scorer;                           /* An enum text_scoring. */
     _Atomic int64_t max_search_results, max_aggregate_results; /* -1: no limit */
     _Atomic int64_t min_prefix;
     _Atomic int64_t max_expansions; /* kept for clients that raise it; patterns have no limit */

@@ -6,6 +6,7 @@
 #include "node/admin/memory.h"
 #include "node/client_evict.h"
 #include "node/config/config.h"
+#include "node/conn_memory.h"
 #include "shard/base/budget.h"
 #include "shard/exec/compaction.h"
 #include "shard/script/script.h"
@@ -74,6 +75,8 @@ void memory_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "allocator_allocated", m.allocated_bytes);
     info_u64(w, "allocator_active", m.active_bytes);
     info_u64(w, "allocator_resident", m.resident_bytes);
+    info_u64(w, "total_system_memory", machine_memory_bytes());
+    info_human(w, "total_system_memory_human", machine_memory_bytes());
     info_u64(w, "maxmemory", maxmemory);
     info_human(w, "maxmemory_human", maxmemory);
     info_str(w, "maxmemory_policy", policy);

@@ -1,6 +1,7 @@
 /* node/config/search.c: the settings of searches, named as in Redis 8. They are parsed at
  * startup and by CONFIG SET. */
 #include "engines/search/settings.h"
+#include "engines/search/text/text.h"
 #include "node/config/rows.h"
 
 #define SETTING(n, field, preset_, lo, hi)                                                         \
@@ -10,12 +11,16 @@
     }
 
 NAMES(on_timeout, {"fail", ON_TIMEOUT_FAIL}, {"return", ON_TIMEOUT_RETURN});
+NAMES(scorers, {"BM25STD", TEXT_BM25STD}, {"BM25STD.TANH", TEXT_BM25STD_TANH}, {"BM25", TEXT_BM25},
+      {"TFIDF", TEXT_TFIDF}, {"TFIDF.DOCNORM", TEXT_TFIDF_DOCNORM}, {"DISMAX", TEXT_DISMAX},
+      {"DOCSCORE", TEXT_DOCSCORE});
 
 // clang-format off
 static const struct directive rows[] = {
     SETTING("search-timeout", timeout_ms, "30000", 0, INT32_MAX),
     CHOICE("search-on-timeout", on_timeout, "fail", LIVE, .target = &search_settings.on_timeout),
     SETTING("search-default-dialect", default_dialect, "2", 1, 4),
+    CHOICE("search-default-scorer", scorers, "BM25STD", LIVE, .target = &search_settings.default_scorer),
     SETTING("search-max-search-results", max_search_results, "1000000", -1, INT64_MAX),
     SETTING("search-max-aggregate-results", max_aggregate_results, "-1", -1, INT64_MAX),
     SETTING("search-min-prefix", min_prefix, "1", 1, INT32_MAX),

@@ -82,6 +82,38 @@ def test_the_scores_of_documents_rank_a_query_without_words(c):
     assert column(c, "ADDSCORES SORTBY 1 @__score", "__score") == [b"0.25", b"0.5", b"0.75"]
 
 
+def test_the_default_scorer_is_a_setting(c):
+    make(c, "TEXT", "moon moon sun", "moon", "sun")
+
+    def scores(*more):
+        return c.call("FT.SEARCH", "i", "moon", "NOCONTENT", "WITHSCORES", *more), sorted(column(c, " ".join(["ADDSCORES", *more]), "__score", "moon"))
+
+    usual = scores()
+    try:
+        for name in ["TFIDF", "TFIDF.DOCNORM", "BM25", "BM25STD.TANH", "DISMAX", "DOCSCORE"]:
+            c.call("CONFIG", "SET", "search-default-scorer", name.lower())
+            assert c.call("FT.CONFIG", "GET", "DEFAULT_SCORER") == [[b"DEFAULT_SCORER", name.encode()]]
+            assert scores() == scores("SCORER", name) != usual == scores("SCORER", "BM25STD")
+        assert "Invalid default scorer" in refused(c, "FT.CONFIG SET DEFAULT_SCORER HAMMING")
+    finally:
+        c.call("FT.CONFIG", "SET", "DEFAULT_SCORER", "BM25STD")
+    assert scores() == usual and c.call("CONFIG", "GET", "search-default-scorer")[1] == b"BM25STD"
+
+
+def test_info_counts_the_blocks_of_words_and_the_time_of_indexing(c):
+    def info():
+        return pairs_of(c.call("FT.INFO", "i"))
+
+    make(c, "TEXT NOSTEM")
+    assert (info()["total_inverted_index_blocks"], float(info()["total_indexing_time"])) == (0, 0)
+    c.pipeline([("HSET", f"{{a}}{i}", "f", "all" + " few" * (i < 5)) for i in range(257)])
+    assert info()["total_inverted_index_blocks"] == 4 and float(info()["total_indexing_time"]) > 0
+    c.call("DEBUG", "RELOAD")
+    assert c.call("FT.SEARCH", "i", "all", "LIMIT", 0, 0) == [257] and info()["total_inverted_index_blocks"] == 4
+    c.call("DEL", *(f"{{a}}{i}" for i in range(5)))
+    assert info()["total_inverted_index_blocks"] == 2 and len(pairs_of(info()["gc_stats"])) == 7
+
+
 def test_highlight_takes_a_field_by_either_name(c):
     make(c, "AS title TEXT", "red moon")
     for name in ("f", "title"):

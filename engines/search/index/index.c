@@ -17,6 +17,8 @@
 
 #define FREED_DOCS 256u /* at a time */
 #define FREED_NODES 1024u
+#define TIMED_CHANGES 1024u /* After so many, only one change in TIMED_ONE_IN reads the clock. */
+#define TIMED_ONE_IN 31u
 #define TEXT_GAP 100u /* words between two texts of one field, so that no phrase spans them */
 
 static const struct arena_mark arena_start;
@@ -606,8 +608,8 @@ const struct doc *index_add_without_words(struct index *ix, const struct db_key 
     return doc;
 }
 
-void index_change(struct index *ix, const struct db_key *key, struct values *was,
-                  const struct values *now, int64_t expire_ms)
+static void change_doc(struct index *ix, const struct db_key *key, struct values *was,
+                       const struct values *now, int64_t expire_ms)
 {
     struct doc *doc = docs_find(&ix->docs, key);
     if (unlikely(ix->restore != NULL) && now != NULL &&
@@ -640,6 +642,17 @@ void index_change(struct index *ix, const struct db_key *key, struct values *was
     }
     note_fields(doc, now, ix->def->fields_count);
     docs_set_expire(&ix->docs, doc, expire_ms);
+}
+
+void index_change(struct index *ix, const struct db_key *key, struct values *was,
+                  const struct values *now, int64_t expire_ms)
+{
+    uint64_t stands_for = ++ix->indexings <= TIMED_CHANGES    ? 1
+                          : ix->indexings % TIMED_ONE_IN == 0 ? TIMED_ONE_IN
+                                                              : 0;
+    uint64_t began_ns = stands_for > 0 ? clock_mono_ns(&clock_real) : 0;
+    change_doc(ix, key, was, now, expire_ms);
+    if (stands_for > 0) ix->indexing_ns += stands_for * (clock_mono_ns(&clock_real) - began_ns);
 }
 
 double index_score(const struct index *ix, const struct doc *doc)

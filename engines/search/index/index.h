@@ -69,6 +69,8 @@ struct index {
     struct buf error, error_key; /* the last one */
     struct failures *field_failures; /* the same by field; NULL: there were none */
     uint64_t uses;
+    uint64_t indexings,
+        indexing_ns;  /* The calls of index_change(), and an estimate of their time. */
     uint8_t dialects; /* A bit for each dialect that a query has used. */
     uint64_t used_ns; /* TEMPORARY: when it was last queried or changed. */
     uint64_t changes; /* of its documents, by writes */

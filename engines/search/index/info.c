@@ -36,6 +36,9 @@ enum more_count {
     MORE_CLEANINGS,
     MORE_CLEANING_NS,
     MORE_CLEANED_BYTES,
+    MORE_BLOCKS,
+    MORE_INDEXING_NS,
+    MORE_LAST_CLEANING_NS,
     MORE_DIALECTS, /* bits */
     MORE_IDLE_MS,  /* The least of all shards counts. */
     MORE_COUNTS,
@@ -64,6 +67,8 @@ static void count_text(struct text_figures f, uint64_t *counts)
         f.places_written > 0 ? (double)f.place_bytes_written / (double)f.places_written : 1;
     counts[MORE_TERMS] = f.terms;
     counts[MORE_RECORDS] = f.records;
+    counts[MORE_BLOCKS] = f.blocks;
+    counts[MORE_LAST_CLEANING_NS] = f.last_cleaning_ns;
     counts[MORE_PLACES] = f.places;
     counts[MORE_PLACE_BYTES] = (uint64_t)((double)f.places * place_bytes);
     counts[MORE_DICTIONARY_BYTES] = f.dictionary_bytes;
@@ -77,6 +82,7 @@ static void write_more(const struct index *ix, struct buf *out)
 {
     uint64_t counts[MORE_COUNTS] = {[MORE_KEYS_BYTES] = table_bytes(&ix->docs.by_key),
                                     [MORE_SORTABLE_BYTES] = sortable_bytes(ix),
+                                    [MORE_INDEXING_NS] = ix->indexing_ns,
                                     [MORE_DIALECTS] = ix->dialects,
                                     [MORE_IDLE_MS] = index_idle_ms(ix)};
     if (ix->text != NULL) count_text(text_figures(ix->text), counts);
@@ -410,7 +416,7 @@ static void say_share(struct reply *r, const char *name, uint64_t some, uint64_t
     say_double(r, name, of > 0 ? (double)some / (double)of : 0);
 }
 
-/* 18 pairs. */
+/* 19 pairs. */
 static void say_sizes(struct reply *r, const struct told *t)
 {
     say_count(r, "num_docs", t->counts[COUNT_DOCS]);
@@ -419,6 +425,7 @@ static void say_sizes(struct reply *r, const struct told *t)
     say_count(r, "num_records", t->more[MORE_RECORDS]);
     say_mb(r, "inverted_sz_mb", t->counts[COUNT_TEXT_BYTES]);
     say_mb(r, "vector_index_sz_mb", t->counts[COUNT_VECTOR_BYTES]);
+    say_count(r, "total_inverted_index_blocks", t->more[MORE_BLOCKS]);
     say_mb(r, "offset_vectors_sz_mb", t->more[MORE_PLACE_BYTES]);
     say_mb(r, "doc_table_size_mb", t->counts[COUNT_DOCS_BYTES]);
     say_mb(r, "sortable_values_size_mb", t->more[MORE_SORTABLE_BYTES]);
@@ -437,12 +444,16 @@ static void say_sizes(struct reply *r, const struct told *t)
 static void say_cleaning(struct reply *r, const struct told *t)
 {
     reply_status(r, "gc_stats");
-    reply_map(r, 4);
+    reply_map(r, 7);
     say_double(r, "bytes_collected", (double)t->more[MORE_CLEANED_BYTES]);
     say_double(r, "total_ms_run", floor((double)t->more[MORE_CLEANING_NS] / 1e6));
     say_double(r, "total_cycles", (double)t->more[MORE_CLEANINGS]);
     say_share(r, "average_cycle_time_ms", t->more[MORE_CLEANING_NS],
               t->more[MORE_CLEANINGS] * 1000000);
+    say_double(r, "last_run_time_ms", floor((double)t->more[MORE_LAST_CLEANING_NS] / 1e6));
+    /* These count what a forked collector had to skip. A shard cleans its own lists, and skips nothing. */
+    say_double(r, "gc_numeric_trees_missed", 0);
+    say_double(r, "gc_blocks_denied", 0);
 }
 
 static void say_dialects(struct reply *r, uint64_t bits)
@@ -456,10 +467,11 @@ static void say_dialects(struct reply *r, uint64_t bits)
 static void reply_told(struct reply *r, const struct told *t, uint8_t db)
 {
     bool scans = t->counts[COUNT_SCANS] > 0;
-    reply_map(r, 35 + t->def->has_stop_words + (t->def->idle_ms_max > 0));
+    reply_map(r, 37 + t->def->has_stop_words + (t->def->idle_ms_max > 0));
     say_definition(r, t->def); /* 4 */
     say_sizes(r, t);
     say_count(r, "hash_indexing_failures", t->counts[COUNT_FAILURES]);
+    say_double(r, "total_indexing_time", round((double)t->more[MORE_INDEXING_NS] / 1e3) / 1e3);
     say_count(r, "indexing", scans);
     say_double(r, "percent_indexed", t->indexed);
     say_count(r, "number_of_uses", t->counts[COUNT_USES]);

@@ -68,7 +68,7 @@ MUST_CHECK bool find_read_common(struct find *f, struct args *a, struct buf *why
 bool find_next_narrows(const struct args *a);
 MUST_CHECK bool find_read_narrowing(struct find *f, struct args *a, struct arena *arena,
                                     struct buf *why);
-/* A copy of the arguments, in which the default dialect is named if it matters: shards of other nodes have their own settings. */
+/* A copy of the arguments, in which the default dialect and scorer are named if they matter: shards of other nodes have their own settings. */
 struct bytes *find_copy_args(const struct bytes *argv, uint32_t *argc, struct arena *arena);
 /* Reads the two numbers of LIMIT. Larger ones than this, which no index reaches, are read as it. */
 #define LIMIT_MAX (1u << 30)

@@ -302,13 +302,18 @@ bool find_read(struct find *f, const struct bytes *argv, uint32_t argc, struct a
 struct bytes *find_copy_args(const struct bytes *argv, uint32_t *argc, struct arena *arena)
 {
     struct bytes *copy = copy_args(argv, *argc, arena);
-    if (search_settings.default_dialect != 1 || *argc < 3) return copy;
-    struct bytes *more = arena_alloc(arena, (*argc + 2) * sizeof *more);
-    memcpy(more, copy, 3 * sizeof *more);
-    more[3] = BYTES_LIT("DIALECT"); /* one that follows wins */
-    more[4] = BYTES_LIT("1");
-    memcpy(more + 5, copy + 3, (*argc - 3) * sizeof *more);
-    *argc += 2;
+    enum text_scoring scorer = search_settings.default_scorer;
+    bool is_dialect_1 = search_settings.default_dialect == 1;
+    if ((!is_dialect_1 && scorer == TEXT_BM25STD) || *argc < 3) return copy;
+    struct bytes *more = arena_alloc(arena, (*argc + 4) * sizeof *more);
+    uint32_t at = 3; /* The same options of the command follow, and so win. */
+    memcpy(more, copy, at * sizeof *more);
+    if (is_dialect_1) more[at++] = BYTES_LIT("DIALECT");
+    if (is_dialect_1) more[at++] = BYTES_LIT("1");
+    if (scorer != TEXT_BM25STD) more[at++] = BYTES_LIT("SCORER");
+    if (scorer != TEXT_BM25STD) more[at++] = bytes_of(text_scoring_name(scorer));
+    memcpy(more + at, copy + 3, (*argc - 3) * sizeof *more);
+    *argc += at - 3;
     return more;
 }
 

@@ -349,6 +349,11 @@ bool text_scoring_named(struct bytes name, enum text_scoring *out)
     return false;
 }
 
+const char *text_scoring_name(enum text_scoring how)
+{
+    return scorings[how];
+}
+
 static struct worth worth_by(const struct text *t, const struct text_scorer *scorer)
 {
     double average = scorer->docs == 0 ? 0 : (double)scorer->words / (double)scorer->docs;

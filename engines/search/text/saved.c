@@ -313,7 +313,9 @@ static void add_batch(struct loading *l)
     if (l->term->in.docs % BLOCK_DOCS == 0) text__rate_block(t, &l->term->in);
     t->terms += l->term->live == 0;
     t->records += l->count;
+    t->figures.blocks -= (l->term->live + BLOCK_DOCS - 1) / BLOCK_DOCS;
     l->term->live += l->count;
+    t->figures.blocks += (l->term->live + BLOCK_DOCS - 1) / BLOCK_DOCS;
     l->count = 0;
 }
 

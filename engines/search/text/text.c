@@ -96,8 +96,10 @@ struct text_figures text_figures(const struct text *t)
     f.terms = t->terms;
     f.records = t->records + t->open.entries_count;
     f.dictionary_bytes = text_bytes(t) - t->bytes;
-    for (uint32_t i = 0; i < t->open.entries_count; i++)
+    for (uint32_t i = 0; i < t->open.entries_count; i++) {
         f.terms += t->open.entries[i].term->live == 0;
+        f.blocks += t->open.entries[i].term->live % BLOCK_DOCS == 0;
+    }
     return f;
 }
 
@@ -332,6 +334,7 @@ void text__close(struct text *t)
         add_posting(t, &e->term->in, &new);
         if (unlikely(t->recent != NULL) && e->term->live == 0 && !e->term->is_stem)
             text__note_new_word(t->recent, term_text(e->term));
+        t->figures.blocks += e->term->live % BLOCK_DOCS == 0;
         t->terms += e->term->live++ == 0;
         t->records++;
         e->term->entry = 0;
@@ -367,6 +370,7 @@ static void uncount(struct text *t, struct term *term, uint32_t doc)
     term->removed = doc;
     assert(term->live != 0);
     t->terms -= --term->live == 0;
+    t->figures.blocks -= term->live % BLOCK_DOCS == 0;
     t->records--;
     uint32_t dead = term->in.docs - term->live;
     if (term->live == 0 || (dead > term->in.docs / 5 && dead >= 8)) text__mark_dirty(t, term);
@@ -472,6 +476,7 @@ bool text_work(struct text *t, uint32_t budget_us)
         continue;
     t->figures.cleanings += now != began;
     t->figures.cleaning_ns += now - began;
+    if (now != began) t->figures.last_cleaning_ns = now - began;
     t->figures.cleaned_bytes += (int64_t)bytes - (int64_t)t->bytes;
     return more && (t->dirty_count != 0 || t->cleaned != NULL);
 }

@@ -51,10 +51,12 @@ bool text_work(struct text *t, uint32_t budget_us);
 uint64_t text_bytes(const struct text *t);
 struct text_figures {
     uint64_t terms, records; /* Words and stems, and in how many documents they are in all. */
+    uint64_t blocks;         /* The blocks of posting lists that those records fill. */
     uint64_t places;         /* of words in the documents of now */
     uint64_t places_written, place_bytes_written;
     uint64_t dictionary_bytes;
     uint64_t cleanings, cleaning_ns; /* The slices of text_work() that had work to do. */
+    uint64_t last_cleaning_ns;
     int64_t cleaned_bytes;
 };
 struct text_figures text_figures(const struct text *t);
@@ -113,6 +115,7 @@ enum text_scoring {
     TEXT_DOCSCORE,      /* words do not count; the caller gives the score */
 };
 bool text_scoring_named(struct bytes name, enum text_scoring *out);
+const char *text_scoring_name(enum text_scoring how);
 struct text_scorer {
     enum text_scoring how;
     uint64_t docs;  /* of the index, all shards */
