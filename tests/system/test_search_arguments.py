@@ -120,6 +120,28 @@ def test_highlight_takes_a_field_by_either_name(c):
         assert c.call("FT.SEARCH", "i", "moon", "HIGHLIGHT", "FIELDS", 1, name)[2] == [b"f", b"red <b>moon</b>"]
 
 
+def test_each_field_can_have_its_own_marks_and_passages(c):
+    c.call("FT.CREATE", "i", "SCHEMA", "a", "TEXT", "b", "TEXT", "c", "TEXT", "PHONETIC", "dm:en")
+    c.call("HSET", 0, "a", "jon and john", "b", "ask jon now", "c", "john")
+    options = "HIGHLIGHT FIELDS 1 a TAGS [ ] SUMMARIZE FIELDS 1 b LEN 1 SEPARATOR ~ HIGHLIGHT TAGS ( ) SUMMARIZE FIELDS 1 c SEPARATOR !"
+    assert c.call("FT.SEARCH", "i", "jon", *options.split())[2][1::2] == [b"[jon] and john", b"(jon)~", b"(john)!"]
+
+
+def test_tags_and_ranges_are_looked_for_in_all_named_fields(c):
+    c.call("FT.CREATE", "i", "SCHEMA", "f", "TAG", "g", "TAG", "m", "NUMERIC", "n", "NUMERIC")
+    c.pipeline([("HSET", i, "f", f, "g", g, "m", i, "n", 2 - i) for i, (f, g) in enumerate(["ab", "bc", "cc"])])
+    for query, expected in [("@f|g:{b}", [0, 1]), ("@g|f:{a|x}", [0]), ("-@f|g:{b}", [2]), ("@m|n:[2 5]", [0, 2]), ("@m|n!=1", [0, 2]), ("@none|n<1", [2])]:
+        assert found(c, query) == expected, query
+    assert "too many parts" in refusal(c, "FT.SEARCH", "i", "@f" + "|g" * 99 + ":{a" + "|b" * 99 + "}")
+
+
+def test_texts_are_equal_only_if_their_bytes_are(c):
+    c.call("FT.CREATE", "i", "SCHEMA", "f", "TAG", "n", "NUMERIC")
+    c.pipeline([("HSET", i, "f", f, "n", "7.0") for i, f in enumerate(["007", "7", "12345678901234567890", "12345678901234567891"])])
+    for test, count in [('@f=="007"', 1), ('@f!="7"', 3), ('@f=="12345678901234567891"', 1), ("@f==7", 2), ('@n=="7"', 4), ('@f<"10"', 2)]:
+        assert len(column(c, "FILTER " + test)) == count, test
+
+
 def test_control_characters_and_idle_backslashes_separate_words(c):
     make(c, "TEXT", "red moon", r"red\moon", "moon")
     assert (found(c, "red\x01moon"), found(c, r"red\moon")) == ([0], [0, 1])

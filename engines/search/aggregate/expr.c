@@ -283,6 +283,9 @@ static bool compare(const struct expr *e, const struct value *a, const struct va
         return op == (value_is_null(a) && value_is_null(b) ? OP_EQUAL : OP_DIFFERS);
     if (value_is_null(a) || value_is_null(b))
         return op == OP_DIFFERS && !has_number && a->kind != b->kind;
+    /* As numbers, "007" would equal "7", and so would ids that differ in their 17th digit. */
+    if (a->kind == VALUE_TEXT && b->kind == VALUE_TEXT && (op == OP_EQUAL || op == OP_DIFFERS))
+        return bytes_equal(a->text, b->text) == (op == OP_EQUAL);
     bool are_numbers = value_as_number(a, &x) && value_as_number(b, &y);
     if (are_numbers ? isnan(x) || isnan(y) : has_number) return op == OP_DIFFERS;
     int order = are_numbers ? (x > y) - (x < y) : value_compare(a, b);

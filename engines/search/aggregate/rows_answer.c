@@ -392,7 +392,8 @@ static bool make_some(struct making *m, uint64_t until)
                   (paced_is_running(&m->paced) || m->rows.count / 2 > m->sort->count);
     if (prunes && run(m, prune, m->rows.count, until)) return true;
     if (m->needs_terms)
-        m->words = show_open(&(struct show){.highlights = true}, m->ix, &m->a.query);
+        m->words =
+            show_open(&(struct show){.highlight = &(struct show_option){0}}, m->ix, &m->a.query);
     m->matched = m->matched || !awaited_step(&m->awaited, m->match, until);
     if (m->words != NULL) highlighter_free(m->words);
     m->words = NULL;

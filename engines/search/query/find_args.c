@@ -156,8 +156,10 @@ bool find_read_narrowing(struct find *f, struct args *a, struct arena *arena, st
     if (args_word(a, "INKEYS")) return read_keys(f, a, arena, why);
     if (args_word(a, "INORDER")) return f->in_order = true;
     if (args_word(a, "NOSTOPWORDS")) return f->no_stop_words = true;
-    return (args_word(a, "SLOP") && args_u32(a, INT32_MAX, (uint32_t *)&f->slop)) ||
-           refuse(why, "SLOP requires a non negative integer");
+    (void)args_word(a, "SLOP");
+    f->slop = -1;
+    return args_word(a, "-1") || args_u32(a, INT32_MAX, (uint32_t *)&f->slop) ||
+           refuse(why, "SLOP requires a non negative integer, or -1 for any distance");
 }
 
 /* Without effect on what is found; accepted because clients send them. */
@@ -247,7 +249,7 @@ static bool read_as_of(struct find *f, struct args *a, struct buf *why)
 bool find_read_option(struct find *f, struct args *a, struct arena *arena, struct buf *why)
 {
     bool is_show;
-    if (!show_read(&f->show, a, why, &is_show)) return false;
+    if (!show_read(&f->show, a, arena, why, &is_show)) return false;
     if (is_show || read_flag(f, a)) return true;
     if (args_word(a, "LIMIT")) return f->has_limit = find_read_limit(a, &f->offset, &f->count, why);
     if (args_word(a, "ADDSCORES")) return refuse(why, "ADDSCORES is not supported on FT.SEARCH");

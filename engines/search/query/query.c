@@ -654,15 +654,43 @@ static __attribute__((noinline)) bool read_field_names(struct parser *p, struct 
     return true;
 }
 
+static struct node *copy_for(struct parser *p, const struct node *n, struct args field)
+{
+    struct node *copy = make(p, n->kind, field);
+    if (copy == NULL) return NULL;
+    *copy = *n;
+    copy->fields = field;
+    copy->next = NULL;
+    struct node **link = &copy->kids;
+    for (const struct node *kid = n->kids; kid != NULL; kid = kid->next, link = &(*link)->next)
+        if ((*link = copy_for(p, kid, field)) == NULL) return NULL;
+    return copy;
+}
+
+/* A tag or a range is looked for in one field at a time, so several fields make an OR. */
+static struct node *in_each_field(struct parser *p, struct node *n)
+{
+    if (n == NULL || n->fields.count == 1) return n;
+    if (n->kind == NODE_NEAR) return refuse(p, "Syntax error: VECTOR_RANGE takes one field");
+    struct node *any = make(p, NODE_OR, n->fields);
+    if (any == NULL) return NULL;
+    struct node **link = &any->kids;
+    for (uint32_t i = 0; i < n->fields.count; i++, link = &(*link)->next) {
+        *link = copy_for(p, n, (struct args){.v = n->fields.v + i, .count = 1});
+        if (*link == NULL) return NULL;
+    }
+    return any;
+}
+
 static struct node *read_field(struct parser *p)
 {
     struct args fields;
     if (!read_field_names(p, &fields)) return NULL;
     skip_space(p);
-    if (peek(p) != ':') return read_comparison(p, fields);
+    if (peek(p) != ':') return in_each_field(p, read_comparison(p, fields));
     p->at++;
-    if (take(p, '{')) return read_tags(p, fields);
-    if (take(p, '[')) return read_range(p, fields);
+    if (take(p, '{')) return in_each_field(p, read_tags(p, fields));
+    if (take(p, '[')) return in_each_field(p, read_range(p, fields));
     return p->is_dialect_1 ? read_ranked(p, fields, RANK_FIELD) : read_part(p, fields);
 }
 

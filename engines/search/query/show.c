@@ -6,40 +6,45 @@ static bool refuse(struct buf *why, const char *option)
     return false;
 }
 
-static bool read_highlight(struct show *s, struct args *a, struct buf *why)
+static bool read_highlight(struct show_option *o, struct args *a, struct buf *why)
 {
-    s->highlights = true;
-    s->open = BYTES_LIT("<b>");
-    s->close = BYTES_LIT("</b>");
-    if (args_word(a, "FIELDS") && !args_list(a, &s->highlighted)) return refuse(why, "HIGHLIGHT");
-    if (args_word(a, "TAGS") && (!args_take(a, &s->open) || !args_take(a, &s->close)))
+    o->how = (struct summary){.open = BYTES_LIT("<b>"), .close = BYTES_LIT("</b>")};
+    if (args_word(a, "FIELDS") && !args_list(a, &o->names)) return refuse(why, "HIGHLIGHT");
+    if (args_word(a, "TAGS") && (!args_take(a, &o->how.open) || !args_take(a, &o->how.close)))
         return refuse(why, "HIGHLIGHT");
     return true;
 }
 
-static bool read_summarize(struct show *s, struct args *a, struct buf *why)
+static bool read_summarize(struct show_option *o, struct args *a, struct buf *why)
 {
-    s->summarizes = true;
-    s->summary = (struct summary){.passages = 3, .words = 20, .separator = BYTES_LIT("... ")};
-    if (args_word(a, "FIELDS") && !args_list(a, &s->summarized)) return refuse(why, "SUMMARIZE");
+    o->how = (struct summary){.passages = 3, .words = 20, .separator = BYTES_LIT("... ")};
+    if (args_word(a, "FIELDS") && !args_list(a, &o->names)) return refuse(why, "SUMMARIZE");
     for (bool ok = true;;) {
         if (args_word(a, "FRAGS"))
-            ok = args_u32(a, UINT32_MAX, &s->summary.passages);
+            ok = args_u32(a, UINT32_MAX, &o->how.passages);
         else if (args_word(a, "LEN"))
-            ok = args_u32(a, UINT32_MAX, &s->summary.words);
+            ok = args_u32(a, UINT32_MAX, &o->how.words);
         else if (args_word(a, "SEPARATOR"))
-            ok = args_take(a, &s->summary.separator);
+            ok = args_take(a, &o->how.separator);
         else
             return true;
         if (!ok) return refuse(why, "SUMMARIZE");
     }
 }
 
-bool show_read(struct show *s, struct args *a, struct buf *why, bool *took)
+static struct show_option *add_option(const struct show_option **last, struct arena *arena)
+{
+    struct show_option *o = arena_alloc(arena, sizeof *o);
+    *o = (struct show_option){.before = *last};
+    *last = o;
+    return o;
+}
+
+bool show_read(struct show *s, struct args *a, struct arena *arena, struct buf *why, bool *took)
 {
     *took = true;
-    if (args_word(a, "HIGHLIGHT")) return read_highlight(s, a, why);
-    if (args_word(a, "SUMMARIZE")) return read_summarize(s, a, why);
+    if (args_word(a, "HIGHLIGHT")) return read_highlight(add_option(&s->highlight, arena), a, why);
+    if (args_word(a, "SUMMARIZE")) return read_summarize(add_option(&s->summarize, arena), a, why);
     *took = false;
     return true;
 }
@@ -59,7 +64,8 @@ static uint32_t words_of(const struct node *n, struct text_term *out)
 
 struct highlighter *show_open(const struct show *s, const struct index *ix, const struct query *q)
 {
-    if ((!s->highlights && !s->summarizes) || ix == NULL || ix->text == NULL || q->words == 0)
+    if ((s->highlight == NULL && s->summarize == NULL) || ix == NULL || ix->text == NULL ||
+        q->words == 0)
         return NULL;
     struct text_term *terms = mem_alloc(MEM_EXEC, q->words * sizeof *terms);
     uint32_t count = words_of(q->root, terms);
@@ -76,34 +82,40 @@ static const struct field *text_field(const struct definition *d, struct bytes n
     return f != NULL && f->kind == FIELD_TEXT ? f : NULL;
 }
 
-static bool is_named(const struct definition *d, const struct args *names, const struct field *f)
+/* Returns the settings of the option that applies to the field, or NULL. */
+static const struct summary *option_for(const struct show_option *o, const struct definition *d,
+                                        const struct field *f)
 {
-    if (names->count == 0) return true;
-    for (uint32_t i = 0; i < names->count; i++) {
-        struct bytes name = names->v[i];
-        if (name.len > 1 && name.data[0] == '@') name = bytes_view(name.data + 1, name.len - 1);
-        if (text_field(d, name) == f) return true;
+    const struct summary *for_all = NULL;
+    for (; o != NULL; o = o->before) {
+        if (o->names.count == 0 && for_all == NULL) for_all = &o->how;
+        struct args names = o->names;
+        for (struct bytes name; args_field(&names, &name);)
+            if (bytes_equal(name, f->name) ||
+                (bytes_equal(name, f->path) && definition_field(d, name) == NULL))
+                return &o->how;
     }
-    return false;
+    return for_all;
 }
 
-struct bytes show_value(const struct show *s, const struct highlighter *h,
-                        const struct definition *d, struct bytes name, struct bytes value,
-                        struct buf *out)
+struct bytes show_value(const struct show *s, struct highlighter *h, const struct definition *d,
+                        struct bytes name, struct bytes value, struct buf *out)
 {
     const struct field *f = h == NULL || value.len == 0 ? NULL : text_field(d, name);
     if (f == NULL) return value;
-    bool marked = s->highlights && is_named(d, &s->highlighted, f);
+    const struct summary *marks = option_for(s->highlight, d, f);
+    const struct summary *passages = option_for(s->summarize, d, f);
     out->len = 0;
-    if (s->summarizes && is_named(d, &s->summarized, f)) {
-        struct summary how = s->summary;
-        if (marked) {
-            how.open = s->open;
-            how.close = s->close;
+    highlighter_use_sounds(h, f->phonetic);
+    if (passages != NULL) {
+        struct summary how = *passages;
+        if (marks != NULL) {
+            how.open = marks->open;
+            how.close = marks->close;
         }
         summarize(h, value, &how, out);
-    } else if (marked) {
-        highlight(h, value, s->open, s->close, out);
+    } else if (marks != NULL) {
+        highlight(h, value, marks->open, marks->close, out);
     } else {
         return value;
     }

@@ -6,21 +6,24 @@
 #include "engines/search/query/query.h"
 #include "engines/search/text/highlight.h"
 
+/* Each option can be given several times, with other FIELDS. */
+struct show_option {
+    const struct show_option *before;
+    struct args names;  /* If there are none, it is for the TEXT fields that no other names. */
+    struct summary how; /* HIGHLIGHT sets only the marks. */
+};
 struct show {
-    bool highlights, summarizes;
-    struct args highlighted, summarized; /* names of fields; none: all of TEXT */
-    struct bytes open, close;
-    struct summary summary;
+    const struct show_option *highlight, *summarize; /* The last of each, or NULL. */
 };
 /* Takes one of the two options. *took: it was one. False: `why`. */
-MUST_CHECK bool show_read(struct show *s, struct args *a, struct buf *why, bool *took);
+MUST_CHECK bool show_read(struct show *s, struct args *a, struct arena *arena, struct buf *why,
+                          bool *took);
 
 /* What the words of the query are in one shard; NULL: all is shown as it is. It reads the index, so it is closed in the slice
  * that opened it. */
 struct highlighter *show_open(const struct show *s, const struct index *ix, const struct query *q);
 /* The value of a field, by its name or its path, as it is to be shown; `out` holds what is new. */
-struct bytes show_value(const struct show *s, const struct highlighter *h,
-                        const struct definition *d, struct bytes name, struct bytes value,
-                        struct buf *out);
+struct bytes show_value(const struct show *s, struct highlighter *h, const struct definition *d,
+                        struct bytes name, struct bytes value, struct buf *out);
 
 #endif

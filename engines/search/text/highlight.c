@@ -14,6 +14,7 @@ struct highlighter {
     struct picks meant; /* by address */
     struct pattern *patterns;
     uint32_t patterns_count, patterns_cap;
+    bool uses_sounds;
 };
 
 static int compare_addresses(const void *a, const void *b)
@@ -65,6 +66,11 @@ void highlighter_free(struct highlighter *h)
     mem_free(MEM_ENGINE, h, sizeof *h);
 }
 
+void highlighter_use_sounds(struct highlighter *h, bool on)
+{
+    h->uses_sounds = on;
+}
+
 static bool has(const struct picks *p, const struct term *term)
 {
     if (p->count == 0) return false;
@@ -85,7 +91,9 @@ static const struct term *meant(const struct highlighter *h, struct bytes word)
     for (uint32_t i = 0; i < h->patterns_count && !term->stop; i++) {
         if (text__pattern_fits(&h->patterns[i], word)) return term;
     }
-    return NULL;
+    const struct term *sound =
+        h->uses_sounds && !term->stop ? text__sound(h->text, word, false) : NULL;
+    return sound != NULL && has(&h->meant, sound) ? sound : NULL;
 }
 
 void highlighter_each(const struct highlighter *h, struct bytes value,

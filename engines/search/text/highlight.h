@@ -10,6 +10,8 @@ struct buf;
 struct highlighter;
 struct highlighter *highlighter_new(struct text *t, const struct text_term *terms, uint32_t count);
 void highlighter_free(struct highlighter *h);
+/* From now on, words that only sound like those of the query are meant too, or are not. */
+void highlighter_use_sounds(struct highlighter *h, bool on);
 
 /* Calls `each` with every word of the value that is meant, in folded form. */
 void highlighter_each(const struct highlighter *h, struct bytes value,
