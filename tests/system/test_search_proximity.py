@@ -101,3 +101,12 @@ def test_a_group_of_stop_words_is_ignored_as_one_is(c):
                                      ("(to be) | blue", "", [1]), ("to be", "", []), ("to be", "INKEYS 1 0", []), ("the", "INKEYS 1 0", []),
                                      ("red the", "NOSTOPWORDS", []), ("-(to be)", "", [0, 1])]:
         assert found(c, query, options) == expected, (query, options)
+
+
+def test_a_window_with_many_positions_is_judged_whole_over_several_slices(c):
+    rng = random.Random(166)
+    texts = [["red" if rng.random() < 0.02 else rng.choice(WIDE) for _ in range(60)] + ["blue"] * (i % 2) for i in range(3000)]
+    fill(c, *map(" ".join, texts))
+    last = [i for i, words in enumerate(texts) if i % 2 and words[-3] == "red" != words[-2]]
+    assert found(c, "red w* blue", "SLOP 0 INORDER") == last != []
+    assert found(c, "((w* w*)=>{$slop: 0; $inorder: true} | green) blue", "SLOP 0") == [i for i, words in enumerate(texts) if i % 2 and words[-2] != "red"]

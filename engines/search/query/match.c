@@ -21,8 +21,9 @@
 #define TOLD_AT_ONCE 32u /* documents between two looks at the clock */
 #define DEAR_AT_ONCE 8u  /* The same, once a slice has lasted so much too long. */
 #define OVERSHOOT_NS 100000u
-#define AWAITED_MAX 128u /* documents that are read from the disk together */
-#define KNN_TRIES_MAX 3u /* After that, a hit whose vector has moved away keeps its place. */
+#define AWAITED_MAX 128u  /* documents that are read from the disk together */
+#define COMPARING_US 500u /* Positions are compared so long for each evaluation of a window. */
+#define KNN_TRIES_MAX 3u  /* After that, a hit whose vector has moved away keeps its place. */
 
 struct near { /* vectors within a distance */
     struct near *next;
@@ -60,6 +61,9 @@ struct match {
     bool may_await; /* A path may leave out offloaded documents, for its window is judged again. */
     uint32_t awaited; /* So many were left out. */
     struct path_memo *memos;
+    bool may_pause,
+        is_resumed; /* Comparing positions may leave documents out likewise, and go on later. */
+    uint64_t compares_until;
     bool is_plain; /* the score of a document is that of its words */
     enum stage stage;
     uint32_t began, judged; /* The index's stamps at the start, and for the current window. */
@@ -290,6 +294,13 @@ static bool is_empty(const struct doc_window *w)
     return any == 0;
 }
 
+static void look_near(struct match *m, const struct node *n, struct doc_window *w)
+{
+    if (m->may_pause && m->awaited > 0) return; /* The kids' bits are not final. */
+    if (m->may_pause && m->compares_until == 0) m->compares_until = slice_until(COMPARING_US);
+    if (!proximity_narrow(n, w, m->may_pause ? m->compares_until : 0)) m->awaited = 1;
+}
+
 static void look_and(struct match *m, const struct node *n, struct doc_window *w)
 {
     eval(m, n->kids, w);
@@ -300,7 +311,7 @@ static void look_and(struct match *m, const struct node *n, struct doc_window *w
         for (uint32_t i = 0; i < WINDOW_WORDS; i++)
             w->bits[i] &= one.bits[i];
     }
-    if (unlikely(n->proximity != NULL) && !is_empty(w)) proximity_narrow(n, w);
+    if (unlikely(n->proximity != NULL) && !is_empty(w)) look_near(m, n, w);
     if (unlikely(n->matches != NULL)) memcpy(n->matches, w->bits, sizeof w->bits);
 }
 
@@ -572,19 +583,22 @@ static void judge_wanted(struct match *m, struct doc_window *w, int64_t now_ms)
 }
 
 /* Finds the matches of the current window, without reporting any. Returns false if it has to be done
- * again, when documents have come from the disk. */
+ * again, when documents have come from the disk or more positions can be compared. */
 static bool find_in_window(struct match *m, int64_t now_ms)
 {
     struct reading *r = &m->reading;
     struct doc_window w = {.base = r->base};
     m->may_await = index_may_be_offloaded(m->ix);
+    m->may_pause = true;
     m->awaited = 0;
+    m->compares_until = 0;
+    if (!m->is_resumed) m->judged = m->nears == NULL ? m->ix->stamp : m->began;
     judge_wanted(m, &w, now_ms);
-    m->may_await = false;
-    if (m->awaited > 0 && !m->too_costly) return false;
+    m->may_await = m->may_pause = false;
+    m->is_resumed = m->awaited > 0 && !m->too_costly;
+    if (m->is_resumed) return false;
     for (struct path_memo *memo = m->memos; memo != NULL; memo = memo->next)
         memset(memo->stamps, 0, sizeof memo->stamps);
-    m->judged = m->nears == NULL ? m->ix->stamp : m->began;
     struct doc_window told = {.base = w.base};
     docset_look(&r->told, &told);
     for (uint32_t i = 0; i < WINDOW_WORDS; i++)

@@ -5,6 +5,8 @@
 #include <stdlib.h>
 
 #define NO_SPAN UINT32_MAX
+#define SORTED_BY_INSERTION 48
+#define CHEAP_SPANS 1024u /* After a step with fewer, the next takes twice as many documents. */
 #define TOO_FAR (INT64_MAX / 2)
 
 /* True if each match of the node has words at known positions. */
@@ -98,6 +100,9 @@ struct proximity {
     field_bits fields;
     const struct node **terms; /* They are in the order of the query's text. */
     uint32_t count, cap;
+    /* The verdicts on a window. They last, because a document whose text changes gets a new number. */
+    uint32_t base;
+    uint64_t judged[WINDOW_WORDS], fitting[WINDOW_WORDS];
 };
 
 /* Returns the fields in which the node can match, and makes the ANDs in it keep their matches. */
@@ -172,10 +177,17 @@ static int by_place(const void *a, const void *b)
 
 static void sort_spans(struct term_spans t)
 {
-    const struct span *s = t.at;
-    while (s + 1 < t.end && s[0].place <= s[1].place)
-        s++;
-    if (s + 1 < t.end) qsort(t.at, (size_t)(t.end - t.at), sizeof *t.at, by_place);
+    for (struct span *s = t.at + 1; s < t.end; s++) {
+        if (s[-1].place <= s->place) continue;
+        if (t.end - t.at > SORTED_BY_INSERTION) {
+            qsort(t.at, (size_t)(t.end - t.at), sizeof *t.at, by_place);
+            return;
+        }
+        struct span one = *s, *to = s;
+        for (; to > t.at && to[-1].place > one.place; to--)
+            *to = to[-1];
+        *to = one;
+    }
 }
 
 /* Gives each span of a term its gaps from the best span of the previous term that ends before it. */
@@ -230,7 +242,8 @@ struct comparing {
     uint32_t term;
     struct buf all, own; /* The spans of all documents, and those of one. */
     struct term_spans *terms;
-    uint32_t last[WINDOW_DOCS]; /* For each document, the index of its last span in `all`. */
+    uint64_t open[WINDOW_WORDS]; /* The documents that need a verdict. */
+    uint32_t last[WINDOW_DOCS];  /* For each document, the index of its last span in `all`. */
 };
 
 static void add_span(struct spans *spans, uint32_t doc, uint64_t place, uint32_t words)
@@ -278,38 +291,68 @@ static bool fits(struct comparing *c, const struct node *n, uint32_t count, uint
                        : fits_in_any_order(c->terms, count, n->slop);
 }
 
-/* Judges the documents of w->bits[from, to). */
+/* Judges the documents of c->open[from, to). */
 static void narrow_some(struct comparing *c, const struct node *n, const struct proximity *p,
                         struct doc_window *w, uint32_t from, uint32_t to)
 {
-    c->spans = (struct spans){w->base + from * 64, w->base + to * 64, w->bits, add_span};
+    c->spans = (struct spans){w->base + from * 64, w->base + to * 64, c->open, add_span};
     c->all.len = 0;
-    memset(c->last + from * 64, 0xff, (to - from) * 64 * sizeof *c->last);
+    memset(c->last + (size_t)from * 64, 0xff, (size_t)(to - from) * 64 * sizeof *c->last);
     for (c->term = 0; c->term < p->count; c->term++)
         report_spans(p->terms[c->term], &c->spans);
     for (uint32_t i = from; i < to; i++)
-        for (uint64_t left = w->bits[i]; left != 0; left &= left - 1)
+        for (uint64_t left = c->open[i]; left != 0; left &= left - 1)
             if (!fits(c, n, p->count, c->last[i * 64 + (uint32_t)__builtin_ctzll(left)]))
                 w->bits[i] &= ~(left & -left);
 }
 
-void proximity_narrow(const struct node *n, struct doc_window *w)
+static void recall_verdicts(struct comparing *c, struct proximity *p, struct doc_window *w)
+{
+    if (p->base != w->base) memset(p->judged, 0, sizeof p->judged);
+    p->base = w->base;
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++) {
+        w->bits[i] &= ~p->judged[i] | p->fitting[i];
+        c->open[i] &= ~p->judged[i];
+    }
+}
+
+static bool narrow_by(struct comparing *c, const struct node *n, struct proximity *p,
+                      struct doc_window *w, uint64_t until)
+{
+    memcpy(c->open, w->bits, sizeof c->open);
+    if (until != 0) recall_verdicts(c, p, w);
+    for (uint32_t from = 0, step = 1; from < WINDOW_WORDS;) {
+        if (c->open[from] == 0) {
+            from++;
+            continue;
+        }
+        uint32_t to = from + step < WINDOW_WORDS ? from + step : WINDOW_WORDS;
+        narrow_some(c, n, p, w, from, to);
+        for (uint32_t i = from; until != 0 && i < to; i++) {
+            p->judged[i] |= c->open[i];
+            p->fitting[i] = (p->fitting[i] & ~c->open[i]) | (w->bits[i] & c->open[i]);
+        }
+        if (until != 0 && to < WINDOW_WORDS && slice_over(until)) return false;
+        step = c->all.len < CHEAP_SPANS * sizeof(struct span) ? 2 * step : (step + 1) / 2;
+        from = to;
+    }
+    return true;
+}
+
+bool proximity_narrow(const struct node *n, struct doc_window *w, uint64_t until)
 {
     struct comparing *c = mem_alloc(MEM_EXEC, sizeof *c);
+    bool is_done = true;
     c->all = c->own = (struct buf){.tag = MEM_EXEC};
-    for (const struct proximity *p = n->proximity; p != NULL; p = p->next) {
-        /* With many terms, fewer documents are judged together, which bounds the memory. */
-        uint32_t step = p->count < WINDOW_WORDS ? WINDOW_WORDS / p->count : 1;
+    for (uint32_t i = 0; w->among != NULL && i < WINDOW_WORDS; i++)
+        w->bits[i] &= w->among[i];
+    for (struct proximity *p = n->proximity; p != NULL && is_done; p = p->next) {
         c->terms = mem_alloc(MEM_EXEC, p->count * sizeof *c->terms);
-        for (uint32_t from = 0; from < WINDOW_WORDS;) {
-            uint32_t to = from + step < WINDOW_WORDS ? from + step : WINDOW_WORDS;
-            bool has_any = w->bits[from] != 0;
-            if (has_any) narrow_some(c, n, p, w, from, to);
-            from = has_any ? to : from + 1;
-        }
+        is_done = narrow_by(c, n, p, w, until);
         mem_free(MEM_EXEC, c->terms, p->count * sizeof *c->terms);
     }
     buf_free(&c->all);
     buf_free(&c->own);
     mem_free(MEM_EXEC, c, sizeof *c);
+    return is_done;
 }

@@ -12,7 +12,9 @@
 void proximity_arrange(struct node *root, const struct find *f, struct arena *arena);
 /* Sets n->proximity for an AND with `has_slop` whose kids are open, if it has terms to compare. */
 void proximity_open(struct node *n, struct arena *arena);
-/* Clears the bits of the documents in which the terms are too far apart, or out of order. */
-void proximity_narrow(const struct node *n, struct doc_window *w);
+/* Clears the bits of the documents in which the terms are too far apart, or out of order. With
+ * `until` it remembers its verdicts on the window, and may stop at that time. It then returns false,
+ * and the window must be evaluated again. With 0 it does neither. */
+MUST_CHECK bool proximity_narrow(const struct node *n, struct doc_window *w, uint64_t until);
 
 #endif

@@ -11,6 +11,7 @@
 
 #define NARROW_WORDS 128u
 #define BLOCKS_AT_ONCE 16u
+#define KEPT_DOCS 64u /* The positions of so many documents are kept together. */
 
 enum stage { UNOPENED, NARROW, GATHERING, GATHERED };
 
@@ -33,7 +34,7 @@ struct expansion {
     uint64_t postings, counted_bytes;
     /* With `keeps_places`, a wide pattern also gathers its positions, through `keeper`. */
     struct spans keeper;
-    struct buf places; /* For each window a struct buf, of place · WINDOW_DOCS + document. */
+    struct buf places; /* For each KEPT_DOCS a struct buf, of place · KEPT_DOCS + document. */
     uint64_t places_bytes;
 };
 
@@ -50,23 +51,23 @@ static void add_leg(struct expansion *x, struct term *term)
 
 /* ---- Gathering */
 
-static struct buf *places_of_window(const struct expansion *x, uint32_t doc)
+static struct buf *places_around(const struct expansion *x, uint32_t doc)
 {
-    size_t at = doc / WINDOW_DOCS * sizeof(struct buf);
+    size_t at = doc / KEPT_DOCS * sizeof(struct buf);
     return at < x->places.len ? (struct buf *)(void *)(x->places.data + at) : NULL;
 }
 
 static void keep_place(struct spans *keeper, uint32_t doc, uint64_t place, uint32_t words)
 {
     struct expansion *x = container_of(keeper, struct expansion, keeper);
-    uint64_t kept = place * WINDOW_DOCS + doc % WINDOW_DOCS;
-    struct buf *window;
+    uint64_t kept = place * KEPT_DOCS + doc % KEPT_DOCS;
+    struct buf *some;
     (void)words;
-    while ((window = places_of_window(x, doc)) == NULL)
-        buf_add(&x->places, &(struct buf){.tag = MEM_EXEC}, sizeof(struct buf));
-    x->places_bytes -= window->cap;
-    buf_add(window, &kept, sizeof kept);
-    x->places_bytes += window->cap;
+    for (; (some = places_around(x, doc)) == NULL; x->places_bytes += sizeof *some)
+        buf_add(&x->places, &(struct buf){.tag = MEM_EXEC}, sizeof *some);
+    x->places_bytes -= some->cap;
+    buf_add(some, &kept, sizeof kept);
+    x->places_bytes += some->cap;
 }
 
 static void gather(struct expansion *x, uint32_t doc, uint32_t tf, double idf)
@@ -117,7 +118,8 @@ static void gather_some(struct expansion *x)
     if (x->count == 0) take_next_words(x);
     /* New memory costs page faults, and all windows need theirs at about the same time. */
     uint64_t bytes = x->found.bytes;
-    for (uint32_t i = 0; i < BLOCKS_AT_ONCE && x->count > 0 && x->found.bytes == bytes; i++)
+    uint32_t blocks = x->term.keeps_places ? BLOCKS_AT_ONCE / 4 : BLOCKS_AT_ONCE;
+    for (uint32_t i = 0; i < blocks && x->count > 0 && x->found.bytes == bytes; i++)
         if (!gather_block(x, &x->legs[x->count - 1])) x->legs[--x->count].term->pins--;
     if (x->count == 0 && !x->has_more_words) x->stage = GATHERED;
 }
@@ -222,14 +224,16 @@ static void bound(struct part *p, uint32_t base, double *most)
 static void spans(struct part *p, struct spans *out)
 {
     const struct expansion *x = container_of(p, struct expansion, part);
-    const struct buf *window = places_of_window(x, out->from);
     assert(x->term.keeps_places);
     text__spans_of_legs(x->text, x->legs, x->count, x->term.fields, out);
-    for (size_t at = 0; window != NULL && at < window->len; at += sizeof(uint64_t)) {
-        uint64_t kept;
-        memcpy(&kept, window->data + at, sizeof kept);
-        uint32_t doc = out->from - out->from % WINDOW_DOCS + (uint32_t)(kept % WINDOW_DOCS);
-        if (spans_want(out, doc)) out->add(out, doc, kept / WINDOW_DOCS, 1);
+    for (uint32_t first = out->from - out->from % KEPT_DOCS; first < out->to; first += KEPT_DOCS) {
+        const struct buf *some = places_around(x, first);
+        for (size_t at = 0; some != NULL && at < some->len; at += sizeof(uint64_t)) {
+            uint64_t kept;
+            memcpy(&kept, some->data + at, sizeof kept);
+            uint32_t doc = first + (uint32_t)(kept % KEPT_DOCS);
+            if (spans_want(out, doc)) out->add(out, doc, kept / KEPT_DOCS, 1);
+        }
     }
 }
 
