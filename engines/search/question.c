@@ -107,6 +107,12 @@ struct kept_parts keep_parts(const struct bytes *parts, uint32_t count, bool cop
     return kept;
 }
 
+void kept_parts_discard(struct kept_parts *kept)
+{
+    for (uint32_t i = 0; kept->taken != NULL && i < kept->count; i++)
+        paced_discard(kept->taken[i].data, kept->taken[i].cap);
+}
+
 void kept_parts_free(struct kept_parts *kept)
 {
     for (uint32_t i = 0; kept->taken != NULL && i < kept->count; i++)

@@ -55,7 +55,8 @@ struct kept_parts {
 /* `copies`: also short ones are copied into the arena; else those stay where they are. */
 struct kept_parts keep_parts(const struct bytes *parts, uint32_t count, bool copies,
                              struct arena *arena);
-void kept_parts_free(struct kept_parts *kept); /* Before their arena. */
+void kept_parts_discard(struct kept_parts *kept); /* As paced_discard(). */
+void kept_parts_free(struct kept_parts *kept);    /* Before their arena. */
 /* As reply_raw(), but it moves the bytes if it can. It frees `wire`. */
 void reply_take(struct reply *r, struct buf *wire);
 #define LONG_ITEMS 1024u /* hits or rows: sorting and writing more takes several slices */

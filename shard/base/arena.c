@@ -3,6 +3,7 @@
  * every allocation is a block of its own: overruns and uses after the rewind are seen. */
 #include "shard/base/arena.h"
 
+#include "shard/base/arena_steps.h"
 #include "shard/base/assert.h"
 
 #define ARENA_BLOCK_BYTES ((size_t)32 << 10)
@@ -34,6 +35,13 @@ static void pop(struct arena *a)
     a->head = b->prev;
     if (a->meter != NULL) a->meter->bytes -= b->bytes;
     mem_free(MEM_EXEC, b, b->bytes);
+}
+
+bool arena_free_step(struct arena *a)
+{
+    if (a->head != NULL) pop(a);
+    if (a->head == NULL) a->next = a->end = NULL;
+    return a->head != NULL;
 }
 
 void arena_free(struct arena *a)

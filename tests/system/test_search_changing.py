@@ -54,6 +54,12 @@ def nearest(c):
     assert len(hits(reply)) == PAGE and all(float(one["distance"]) >= 50 * 50 for one in hits(reply))
 
 
+def many_nearest(c):
+    """So many hits are reported in several slices."""
+    for query in ("@status:{open}=>[KNN 2500 @v $b AS distance]", "@status:{open} @v:[VECTOR_RANGE 1e9 $b]=>{$YIELD_DISTANCE_AS: distance}"):
+        check(hits(c.call("FT.SEARCH", "i", query, "SORTBY", "distance", "LIMIT", 0, 200, *ORIGIN)), 200)
+
+
 def within_radius(c):
     query = "@status:{open} @v:[VECTOR_RANGE 20000 $b]=>{$YIELD_DISTANCE_AS: distance}"
     check(hits(c.call("FT.SEARCH", "i", query, "SORTBY", "distance", *ORIGIN)))
@@ -86,7 +92,7 @@ def fixture_node(request):
         yield node
 
 
-@pytest.mark.parametrize("search", [sorted_page, nearest, within_radius, rows, groups, hybrid, similar])
+@pytest.mark.parametrize("search", [sorted_page, nearest, many_nearest, within_radius, rows, groups, hybrid, similar])
 @pytest.mark.parametrize("rounds", [25, pytest.param(1000, marks=pytest.mark.full)])
 def test_what_is_returned_matches(node, search, rounds):
     done = threading.Event()

@@ -132,3 +132,18 @@ def test_scores_of_patterns_do_not_depend_on_the_shards():
             found = [c.call("FT.SEARCH", "i", query, "NOCONTENT", "WITHSCORES", "LIMIT", 0, 900) for query in ("ab*", "ab1*", "ab12*")]
             replies.append({(i, key): float(score) for i, reply in enumerate(found) for key, score in zip(reply[1::2], reply[2::2])})
     assert replies[0] == pytest.approx(replies[1], rel=1e-12)
+
+
+@pytest.mark.parametrize("shards", [1, 2])
+def test_long_steps_that_run_in_slices_lose_nothing(shards):
+    docs, origin = 40000, ("PARAMS", 2, "b", bytes(4))
+    with start_moon(shards=shards) as node, node.client() as c:
+        c.call("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC", "v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 1, "DISTANCE_METRIC", "L2")
+        c.pipeline([("HSET", i, "n", i, "v", struct.pack("<f", i)) for i in range(docs)])
+        last = [docs, b"%d" % (docs - 1), b"%d" % (docs - 2)]
+        for query in (f"*=>[KNN {docs} @v $b AS d]", "@v:[VECTOR_RANGE 1e10 $b]=>{$YIELD_DISTANCE_AS: d}"):
+            assert c.call("FT.SEARCH", "i", query, "NOCONTENT", "SORTBY", "d", "DESC", "LIMIT", 0, 2, *origin) == last
+        groups = ("FT.AGGREGATE", "i", "*", "GROUPBY", 1, "@n", "REDUCE", "COUNT", 0, "AS", "c")
+        assert c.call(*groups, "GROUPBY", 1, "@c", "REDUCE", "COUNT_DISTINCT", 1, "@n", "AS", "all")[1:] == [[b"c", b"1", b"all", b"%d" % docs]]
+        fused = c.call("FT.HYBRID", "i", "SEARCH", "@n:[7 7]", "VSIM", "@v", "$b", "KNN", 2, "K", 3000, "COMBINE", "RRF", 2, "WINDOW", 3000, "LIMIT", 0, 3, *origin)
+        assert (fused[1], [row[1] for row in fused[3]]) == (3000, [b"7", b"0", b"1"])

@@ -1,5 +1,6 @@
 /* engines/search/aggregate/groups.c: GROUPBY: a hash table of groups by the bytes of their keys. */
 #include "engines/search/aggregate/rows.h"
+#include "engines/search/question.h"
 
 #define WIDE_FROM 1024u
 
@@ -32,17 +33,20 @@ static void enter(struct groups *g, uint32_t number)
     g->slots[at] = number + 1;
 }
 
-static void grow(struct groups *g)
+void groups_grow(struct groups *g)
 {
     uint32_t cap = g->cap == 0 ? 16 : g->cap * 2;
-    struct group **all = arena_alloc(g->arena, cap * sizeof *all);
-    if (g->count > 0) memcpy(all, g->all, g->count * sizeof *all);
-    g->all = all;
+    size_t slots_bytes = 2 * (size_t)cap * sizeof *g->slots;
+    g->all = guard_copy(g->arena, g->all, g->count * sizeof *g->all, cap * sizeof *g->all);
+    g->slots = guard_copy(g->arena, NULL, slots_bytes, slots_bytes);
     g->cap = cap;
-    g->slots = arena_alloc(g->arena, 2 * (size_t)cap * sizeof *g->slots);
-    memset(g->slots, 0, 2 * (size_t)cap * sizeof *g->slots);
     for (uint32_t i = 0; i < g->count; i++, guard_step(g->arena))
         enter(g, i);
+}
+
+bool groups_need_room(const struct groups *g)
+{
+    return g->count > LONG_ITEMS && g->count > g->cap / 4 * 3;
 }
 
 /* Found, or made. */
@@ -54,7 +58,7 @@ static struct group *find(struct groups *g, struct bytes key)
         struct group *one = g->all[g->slots[at] - 1];
         if (one->hash == hash && bytes_equal(one->key, key)) return one;
     }
-    if (g->count == g->cap) grow(g);
+    if (g->count == g->cap) groups_grow(g);
     struct group *one = arena_alloc(g->arena, sizeof *one);
     uint8_t *copy = arena_alloc(g->arena, key.len + 1);
     size_t accs = g->step->reducers_count * sizeof *one->accs;
@@ -122,6 +126,7 @@ void groups_write(const struct groups *g, struct buf *out)
 {
     write_u32(out, g->count);
     for (uint32_t i = 0; i < g->count; i++, guard_step(g->arena)) {
+        paced_room(out, g->all[i]->key.len + ITEM_ROOM);
         write_bytes(out, g->all[i]->key.len == 0 ? BYTES_LIT("") : g->all[i]->key);
         for (uint32_t r = 0; r < g->step->reducers_count; r++)
             acc_write(&g->all[i]->accs[r], out);

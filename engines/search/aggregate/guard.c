@@ -2,7 +2,10 @@
 
 #include "engines/paced/paced.h"
 #include "engines/search/question.h"
+#include "shard/base/arena_steps.h"
 
+#define MUCH_BYTES (4u << 20)
+#define COPY_STEP 2048u
 #define STEPS_AT_ONCE 1024u /* between two looks at the clock */
 
 static void fail(struct guard *g, const char *why)
@@ -77,4 +80,25 @@ void guard_step(const struct arena *arena)
 void guard_expect(const struct arena *arena, size_t bytes)
 {
     if (arena->meter != NULL && bytes >= WORK_STEP_BYTES) grows(arena->meter, bytes);
+}
+
+bool guard_holds_much(const struct guard *g)
+{
+    return g->meter.bytes > MUCH_BYTES;
+}
+
+void guard_empty(struct arena *arena)
+{
+    while (arena_free_step(arena))
+        pace();
+}
+
+void *guard_copy(struct arena *arena, const void *from, size_t bytes, size_t room)
+{
+    uint8_t *to = arena_alloc(arena, room);
+    for (size_t at = 0; at < bytes; at += COPY_STEP, pace()) {
+        size_t len = bytes - at < COPY_STEP ? bytes - at : COPY_STEP;
+        from != NULL ? memcpy(to + at, (const uint8_t *)from + at, len) : memset(to + at, 0, len);
+    }
+    return to;
 }

@@ -34,6 +34,11 @@ void guard_resume(struct guard *g, jmp_buf *exit);
 struct guard *guard_of(const struct arena *arena);
 /* One small step was done: pace(), and from time to time a look at the limits. Not from a comparison of qsort(). */
 void guard_step(const struct arena *arena);
+/* True if freeing the guard's arenas takes longer than a slice. */
+bool guard_holds_much(const struct guard *g);
+/* These two call pace() as they go. The second copies `bytes`, and zeroes them if `from` is NULL. */
+void guard_empty(struct arena *arena);
+void *guard_copy(struct arena *arena, const void *from, size_t bytes, size_t room);
 /* The work is about to take so many bytes outside of its arenas. */
 void guard_expect(const struct arena *arena, size_t bytes);
 

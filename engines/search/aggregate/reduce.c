@@ -42,14 +42,12 @@ static void bag_add(struct bag *b, const struct value *v, bool distinct, struct 
     if (distinct && bag_has(b, v)) return;
     if (b->count == b->cap) {
         uint32_t cap = b->cap == 0 ? 4 : b->cap * 2;
-        struct value *all = arena_alloc(arena, cap * sizeof *all);
-        if (b->count > 0) memcpy(all, b->v, b->count * sizeof *all);
-        b->v = all;
+        b->v = guard_copy(arena, b->v, b->count * sizeof *b->v, cap * sizeof *b->v);
         b->cap = cap;
         if (distinct) {
             b->slots_cap = 2 * cap;
-            b->slots = arena_alloc(arena, b->slots_cap * sizeof *b->slots);
-            memset(b->slots, 0, b->slots_cap * sizeof *b->slots);
+            size_t bytes = b->slots_cap * sizeof *b->slots;
+            b->slots = guard_copy(arena, NULL, bytes, bytes);
             for (uint32_t i = 0; i < b->count; i++, pace())
                 bag_enter(b, i);
         }

@@ -141,6 +141,9 @@ struct groups *groups_new(const struct step *s, struct arena *arena);
 void groups_add(struct groups *g, struct value *one);
 /* True if the row has lists whose combinations are too many to be added without a pause. */
 bool groups_find_wide(const struct groups *g, const struct value *one);
+/* True if many groups will soon fill their table. Growing it before then can be paced. */
+bool groups_need_room(const struct groups *g);
+void groups_grow(struct groups *g);
 void groups_write(const struct groups *g, struct buf *out);
 void groups_merge(struct groups *g, struct reader *r);
 void groups_finish(struct groups *g, struct rows *out);

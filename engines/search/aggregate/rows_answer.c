@@ -33,6 +33,7 @@ struct making {
     const struct step *sort;   /* the shared step, if it is one */
     const struct value *bar;   /* the last row that the sort has kept so far */
     bool matched;              /* all of them */
+    bool is_ending;            /* Only its memory is left to free. */
     struct paced paced;
     bool is_borrowed; /* As in engine_answer. */
     struct buf *out, folded;
@@ -363,6 +364,7 @@ static void write_rows(void *making)
     write_u32(m->out, count);
     for (uint32_t i = 0; i < count; i++, guard_step(&m->arena))
         for (uint32_t c = 0; c < width; c++) {
+            paced_room(m->out, ITEM_ROOM);
             (m->tells_stamps && c + 1 == width ? write_stamped : value_write)(&m->rows.v[i][c],
                                                                               m->out);
             guard_expect(&m->arena, m->out->len);
@@ -374,6 +376,24 @@ static void write_guarded(void *making)
     struct making *m = making;
     run_guarded(m, write_rows, m);
     figures_write(&m->figures, m->out);
+}
+
+static void grow_groups(void *groups)
+{
+    groups_grow(groups);
+}
+
+static void grow_guarded(void *making)
+{
+    struct making *m = making;
+    run_guarded(m, grow_groups, m->groups);
+}
+
+static void empty_arenas(void *making)
+{
+    struct making *m = making;
+    guard_empty(&m->arena);
+    guard_empty(&m->row_arena);
 }
 
 /* In slices if it is about many. True: call again. */
@@ -391,6 +411,10 @@ static bool make_some(struct making *m, uint64_t until)
     bool prunes = !m->matched && m->sort != NULL &&
                   (paced_is_running(&m->paced) || m->rows.count / 2 > m->sort->count);
     if (prunes && run(m, prune, m->rows.count, until)) return true;
+    bool grows = !m->matched && m->groups != NULL &&
+                 (paced_is_running(&m->paced) || groups_need_room(m->groups));
+    if (grows && (run(m, grow_guarded, UINT64_MAX, until) || m->why.len > 0))
+        return m->why.len == 0;
     if (m->needs_terms)
         m->words =
             show_open(&(struct show){.highlight = &(struct show_option){0}}, m->ix, &m->a.query);
@@ -420,6 +444,17 @@ static void end(struct making *m, struct buf *out)
     mem_free(MEM_EXEC, m, sizeof *m);
 }
 
+/* Ends an answer that has been written. Returns true while its memory is being freed. */
+static bool end_in_slices(struct making *m, uint64_t until)
+{
+    if (m->match != NULL) match_close(m->match);
+    m->match = NULL;
+    m->is_ending = true;
+    if (run(m, empty_arenas, guard_holds_much(&m->guard) ? UINT64_MAX : 0, until)) return true;
+    end(m, m->out);
+    return false;
+}
+
 bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
 {
     uint64_t until = slice_until(budget_us);
@@ -432,6 +467,9 @@ bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budge
         buf_init(&m->why, MEM_EXEC);
         buf_init(&m->folded, MEM_EXEC);
     }
+    m->out = a->out;
+    m->is_borrowed = a->is_borrowed;
+    if (m->is_ending) return end_in_slices(m, until);
     if (m->match == NULL && !begin(m, a, until)) {
         if (m->why.len == 0) return true;
         end(m, a->out);
@@ -443,13 +481,10 @@ bool answer_rows(struct engine_state *e, struct engine_answer *a, uint32_t budge
         a->job = NULL;
         return true;
     }
-    m->out = a->out;
-    m->is_borrowed = a->is_borrowed;
     m->paced.cancelled = a->cancelled;
     bool more = make_some(m, until);
     if (more && (paced_is_running(&m->paced) || (!a->cancelled && !match_is_late(m->match))))
         return true;
     if (more) buf_addf(&m->why, "%s", a->cancelled ? ERR_CANCELLED : match_why_late(m->match));
-    end(m, a->out);
-    return false;
+    return end_in_slices(m, until);
 }

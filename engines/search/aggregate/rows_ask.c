@@ -294,7 +294,14 @@ static void end_page(struct call *c, struct page *p)
 
 static void write_long_page(void *page)
 {
-    write_page(page, &((struct page *)page)->reply);
+    struct page *p = page;
+    struct result *s = p->result;
+    write_page(p, &p->reply);
+    guard_empty(&p->arena);
+    if (s->a.with_cursor || s->fused != NULL) return;
+    kept_parts_discard(&s->parts);
+    kept_parts_free(&s->parts);
+    guard_empty(&s->arena);
 }
 
 static void send_long_page(struct call *c, void *page)
@@ -316,7 +323,8 @@ static void reply_page(struct call *c, struct page *p)
     const struct result *s = p->result;
     for (uint32_t i = 0; i < s->page; i++)
         if (p->rows[i] != NULL) p->rows[p->count++] = p->rows[i];
-    if (p->count > LONG_ITEMS && (s->parts.are_long || s->a.loads_late)) {
+    bool is_long = p->count > LONG_ITEMS || (!s->a.with_cursor && guard_holds_much(&s->guard));
+    if (is_long && (s->parts.are_long || s->a.loads_late)) {
         p->reply = (struct reply){.out = &p->wire, .proto = c->reply->proto};
         paced_call(c, true, write_long_page, send_long_page, p);
         return;

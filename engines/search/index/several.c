@@ -5,11 +5,13 @@
 #include <stdlib.h>
 
 #include "engines/search/index/past.h"
+#include "engines/search/search.h"
 #include "engines/search/vector/inspect.h"
 #include "shard/base/hash.h"
 #include "shard/exec/engines.h"
 #include "shard/types/value.h"
 
+#define TAKEN_AT_ONCE 128u /* So many hits are taken without a pause, at least. */
 #define NONE UINT32_MAX
 #define FREED_NODES 1024u
 
@@ -126,6 +128,7 @@ struct field_search {
     union store *store;
     struct vector_query query;
     struct vector_search *search;
+    uint32_t taken;  /* So many hits have had their turn in field_search_take(). */
     bool is_further; /* the second store is being searched, or was */
     uint32_t asked;  /* for so many vectors */
     struct buf hits, only;
@@ -268,7 +271,7 @@ static bool take_further(struct field_search *f, const struct vector_hit *found,
     return ask_further(f, f->asked *= 4);
 }
 
-bool field_search_step(struct field_search *f, uint32_t budget_us)
+static bool step(struct field_search *f, uint32_t budget_us)
 {
     uint32_t count;
     if (f->search == NULL) return false;
@@ -283,6 +286,34 @@ bool field_search_step(struct field_search *f, uint32_t budget_us)
 const struct vector_hit *field_search_hits(const struct field_search *f, uint32_t *count_out)
 {
     return f->is_further ? hits_of(f, count_out) : vector_search_hits(f->search, count_out);
+}
+
+bool field_search_run(struct field_search *f, uint64_t until)
+{
+    for (uint64_t now = slice_until(0);
+         step(f, now >= until ? 1 : (uint32_t)((until - now) / 1000 + 1));)
+        if ((now = slice_until(0)) >= until) return true;
+    return false;
+}
+
+bool field_search_take(struct field_search *f,
+                       void (*take)(void *ctx, const struct vector_hit *hit), void *ctx,
+                       uint64_t until)
+{
+    uint32_t count, firsts[VECTOR_PREFETCH_MAX];
+    const struct doc *docs[VECTOR_PREFETCH_MAX];
+    const struct vector_hit *hits = field_search_hits(f, &count);
+    while (f->taken < count) {
+        uint32_t some = 0;
+        for (; some < VECTOR_PREFETCH_MAX && f->taken + some < count; some++)
+            firsts[some] = hits[f->taken + some].doc;
+        docs_prefetch_firsts(&f->store->owner->docs, firsts, some, docs);
+        for (uint32_t i = 0; i < some; i++)
+            take(ctx, &hits[f->taken++]);
+        if (f->taken >= TAKEN_AT_ONCE && f->taken < count && slice_over(until)) return true;
+    }
+    f->taken = 0;
+    return false;
 }
 
 void field_search_free(struct field_search *f)

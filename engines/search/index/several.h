@@ -17,7 +17,12 @@ uint64_t several_bytes(const union store *s);
  * is no vector. */
 struct field_search;
 struct field_search *field_search_new(union store *s, const struct vector_query *q);
-bool field_search_step(struct field_search *f, uint32_t budget_us);
+/* Searches until that time. Returns true if it must be called again. */
+bool field_search_run(struct field_search *f, uint64_t until);
+/* Passes each hit to `take`. Returns true if the time is over first. The next call then goes on. */
+bool field_search_take(struct field_search *f,
+                       void (*take)(void *ctx, const struct vector_hit *hit), void *ctx,
+                       uint64_t until);
 const struct vector_hit *field_search_hits(const struct field_search *f, uint32_t *count_out);
 void field_search_free(struct field_search *f);
 /* Returns the distance of the document's nearest vector, or NaN if it has none. */

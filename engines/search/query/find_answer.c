@@ -10,6 +10,7 @@
 #include "shard/exec/engines.h"
 #include "shard/types/hash.h"
 
+#define EXPECTED_BYTES_MAX (64u << 20)
 #define LOADS_AT_ONCE 64u /* between two looks at the clock */
 
 /* ---- reading the question; the same for all three */
@@ -594,6 +595,14 @@ static bool next_is_resident(struct loading *l, struct bytes scope)
     return resident;
 }
 
+/* Makes room for documents like the first ones, because a large buffer would grow in one long step. */
+static void expect_rest(const struct loading *l, struct buf *out)
+{
+    size_t bytes = out->len / l->next * (l->count - l->next) / 8 * 9;
+    bool has_room = buf_try_room(out, bytes < EXPECTED_BYTES_MAX ? bytes : EXPECTED_BYTES_MAX);
+    (void)has_room; /* Otherwise it grows as it must. */
+}
+
 bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
 {
     uint64_t until = slice_until(budget_us);
@@ -620,6 +629,7 @@ bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budge
         if (a->hidden_slots == NULL || !a->hidden_slots[slot_of_key(key)])
             load_one(l, ix, key, stamp, a->out);
         more = ++l->next < l->count;
+        if (l->next == LOADS_AT_ONCE) expect_rest(l, a->out);
         if (l->next % LOADS_AT_ONCE == 0 && slice_over(until)) break;
     }
     end_showing(&l->show);

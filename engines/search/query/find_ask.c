@@ -226,6 +226,7 @@ static void write_long(void *long_reply)
     struct reply reply = {.out = &l->wire, .proto = l->proto};
     write_found(&(struct call){.reply = &reply}, l->asking, l->fields);
     paced_discard(l->asking->hits.v, l->asking->hits.cap * sizeof *l->asking->hits.v);
+    kept_parts_discard(&l->asking->parts);
 }
 
 static void send_long(struct call *c, void *long_reply)
@@ -235,10 +236,13 @@ static void send_long(struct call *c, void *long_reply)
     asking_free(l->asking);
 }
 
-/* Replies, in slices if there are many hits, and frees `a`. */
+#define FREED_HITS 32768u /* The memory of more takes several slices to give back. */
+
+/* Replies, in slices if there are or were many hits, and frees `a`. */
 static void reply_found(struct call *c, struct asking *a, const struct bytes *fields)
 {
-    if (a->hits.count <= LONG_ITEMS) {
+    if (a->hits.count <= LONG_ITEMS &&
+        (a->hits.cap <= FREED_HITS || (fields != NULL && !a->parts.are_long))) {
         write_found(c, a, fields);
         asking_free(a);
         return;
@@ -364,12 +368,22 @@ static void cut(struct asking *a)
     if (h->count > a->find.count) h->count = a->find.count;
 }
 
-void asking_show_page(struct call *c, struct asking *a)
+static void cut_page(void *asking)
 {
+    struct asking *a = asking;
     hits_sort(&a->hits);
     a->total = a->hits.count;
     cut(a);
-    asking_show(c, a);
+}
+
+static void show_page(struct call *c, void *asking)
+{
+    c->conn != NULL ? asking_show(c, asking) : asking_free(asking);
+}
+
+void asking_show_page(struct call *c, struct asking *a)
+{
+    paced_call(c, a->hits.count > LONG_ITEMS, cut_page, show_page, a);
 }
 
 static void read_versions(struct asking *a, struct reader *parts, uint32_t count)

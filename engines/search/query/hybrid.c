@@ -23,6 +23,7 @@ void hybrid_free(struct hybrid *h)
 static int by_key(const void *a, const void *b)
 {
     const struct hit *x = a, *y = b;
+    pace();
     int order = bytes_compare(x->key, y->key);
     return order != 0 ? order : (x->place > y->place) - (x->place < y->place);
 }
@@ -43,7 +44,7 @@ static struct hit *all_hits(struct hybrid *h, uint32_t *count_out)
         count += h->legs[leg].hits.count;
     struct hit *all = arena_alloc(&h->arena, count * sizeof *all + 1), *to = all;
     for (uint32_t leg = 0; leg < LEGS; leg++)
-        for (uint32_t i = 0; i < h->legs[leg].hits.count; i++, to++) {
+        for (uint32_t i = 0; i < h->legs[leg].hits.count; i++, to++, pace()) {
             *to = h->legs[leg].hits.v[i];
             to->place = leg;
             to->score = worth(h, &h->legs[leg], i);
@@ -59,7 +60,7 @@ static void fuse(struct hybrid *h, struct hits *out)
     uint32_t count;
     const struct hit *all = all_hits(h, &count);
     hits_init(out, (struct order){.by = BY_SCORE}, count);
-    for (uint32_t i = 0; i < count;) {
+    for (uint32_t i = 0; i < count; pace()) {
         struct hit one = {.place = i, .key = all[i].key, .yields = {0, NAN, NAN, NAN}};
         for (; i < count && bytes_equal(all[i].key, one.key); i++) {
             one.score += all[i].score;
@@ -145,6 +146,17 @@ static struct asking *new_show(struct call *c, struct hybrid *h)
     return asking_new(c, argv, 3 + write_return(h, argv + 3));
 }
 
+static void fuse_shown(void *asking)
+{
+    struct asking *a = asking;
+    fuse(a->hybrid, &a->hits);
+}
+
+static void show_fused(struct call *c, void *asking)
+{
+    c->conn != NULL ? asking_show_page(c, asking) : asking_free(asking);
+}
+
 static void show(struct call *c, struct hybrid *h)
 {
     struct asking *a = new_show(c, h);
@@ -163,10 +175,10 @@ static void show(struct call *c, struct hybrid *h)
     if (h->spelling != AS_HYBRID) a->find.no_content = h->no_content;
     a->find.offset = h->offset;
     a->find.count = h->count;
-    fuse(h, &a->hits);
     a->hybrid = h;
     a->reads_at_match = h->repeats > 0;
-    asking_show_page(c, a);
+    uint32_t hits = facts->hits[WORDS] + facts->hits[DENSE] + facts->hits[SPARSE];
+    paced_call(c, hits > LONG_ITEMS, fuse_shown, show_fused, a);
 }
 
 /* ---- steps behind the fusion: an FT.AGGREGATE over the keys that were found */

@@ -8,6 +8,7 @@
 #include "engines/search/field/docset.h"
 #include "engines/search/index/past.h"
 #include "engines/search/index/several.h"
+#include "engines/search/query/distances.h"
 #include "engines/search/query/figures.h"
 #include "engines/search/query/find.h"
 #include "engines/search/query/plan.h"
@@ -30,8 +31,7 @@ struct near { /* vectors within a distance */
     const struct node *node;
     uint32_t field;
     struct docset docs;
-    struct vector_hit *hits; /* by document: its number now */
-    uint32_t count;
+    struct distances distances; /* It is filled only if the query names them. */
     uint32_t
         rejudged; /* The number of the document that was last judged again, and its distance. */
     double distance;
@@ -74,6 +74,10 @@ struct match {
     uint32_t knn_field;
     struct field_search *search;
     uint32_t searched; /* its field */
+    /* What is being done with the hits of that search. */
+    enum { HITS_AWAITED, HITS_CHECKED, HITS_TAKEN } with_hits;
+    const struct visit *visit;
+    bool hits_hold;
     struct knn_filter filter;
     bool has_filtered;           /* An earlier round has made the filter. */
     float *only_scores;          /* how well they matched; NULL: nobody asks */
@@ -878,78 +882,81 @@ enum vector_metric match_metric(const struct match *m)
     return m->ix->def->fields[m->searched].vector.metric;
 }
 
-static uint32_t us_left(uint64_t until)
+static void end_search(struct match *m)
 {
-    uint64_t now = clock_mono_ns(&clock_real);
-    return now >= until ? 1 : (uint32_t)((until - now) / 1000 + 1);
+    field_search_free(m->search);
+    m->search = NULL;
+    m->with_hits = HITS_AWAITED;
 }
 
-static int by_doc(const void *a, const void *b)
+static void keep_near(void *match, const struct vector_hit *hit)
 {
-    uint32_t x = ((const struct vector_hit *)a)->doc, y = ((const struct vector_hit *)b)->doc;
-    return (x > y) - (x < y);
-}
-
-static void end_near(struct match *m, struct near *n)
-{
-    uint32_t count;
-    const struct vector_hit *hits = field_search_hits(m->search, &count);
-    n->hits = arena_alloc(&m->arena, count * sizeof *n->hits + 1);
-    for (uint32_t i = 0; i < count; i++) {
-        const struct doc *doc = docs_by_first(&m->ix->docs, hits[i].doc);
-        if (doc == NULL) continue;
-        n->hits[n->count++] =
-            (struct vector_hit){doc->number, (float)distance_of(m, n->field, hits[i].distance)};
-        docset_add(&n->docs, doc->number);
-    }
-    qsort(n->hits, n->count, sizeof *n->hits, by_doc);
+    struct match *m = match;
+    struct near *n = m->near;
+    const struct doc *doc = docs_by_first(&m->ix->docs, hit->doc);
+    if (doc == NULL) return;
+    docset_add(&n->docs, doc->number);
+    distances_put(&n->distances, doc->number, (float)distance_of(m, n->field, hit->distance));
 }
 
 static bool do_nears(struct match *m, uint64_t until)
 {
-    for (; m->near != NULL; m->near = m->near->next) {
+    for (struct near *n; (n = m->near) != NULL; m->near = n->next) {
         if (m->search == NULL) {
-            struct vector_query q = plan_near_query(m->q->plan, m->near->node);
-            begin_search(m, m->near->field, &q);
+            struct vector_query q = plan_near_query(m->q->plan, n->node);
+            begin_search(m, n->field, &q);
         }
         if (m->search == NULL) continue;
-        while (field_search_step(m->search, us_left(until)))
-            if (slice_over(until)) return true;
-        end_near(m, m->near);
-        field_search_free(m->search);
-        m->search = NULL;
+        if (m->with_hits == HITS_AWAITED) {
+            uint32_t count;
+            if (field_search_run(m->search, until)) return true;
+            (void)field_search_hits(m->search, &count);
+            if (n->node->yield > 0) distances_init(&n->distances, count);
+            m->with_hits = HITS_TAKEN;
+        }
+        if (field_search_take(m->search, keep_near, m, until)) return true;
+        end_search(m);
     }
     return false;
 }
 
-/* Returns false if changes have spoilt the hits of the KNN: one has left the filter, or its vector
- * has moved away. Those that have left are taken out of the filter. */
-static COLD bool hits_hold(struct match *m, const struct vector_hit *hits, uint32_t count)
+/* Notes if a change has spoilt a hit of the KNN: it has left the filter, or its vector has moved
+ * away. One that has left is taken out of the filter. */
+static COLD void check_hit(void *match, const struct vector_hit *hit)
 {
-    bool may_repeat = m->knn_tries++ < KNN_TRIES_MAX, hold = true;
-    for (uint32_t i = 0; i < count; i++) {
-        const struct doc *doc = docs_by_first(&m->ix->docs, hits[i].doc);
-        double score, found = distance_of(m, m->knn_field, hits[i].distance), distance = found;
-        if (doc != NULL && match_still_holds(m, doc, &score, &distance)) {
-            hold &= !may_repeat || distance <= found;
-            continue;
-        }
-        uint64_t bit = UINT64_C(1) << hits[i].doc % 64;
-        bool is_in_filter =
-            hits[i].doc < m->filter.docs && (m->filter.only[hits[i].doc / 64] & bit);
-        hold &= !may_repeat && !is_in_filter;
-        if (!is_in_filter) continue;
-        m->filter.only[hits[i].doc / 64] &= ~bit;
-        m->filter.count--;
+    struct match *m = match;
+    bool may_repeat = m->knn_tries <= KNN_TRIES_MAX;
+    const struct doc *doc = docs_by_first(&m->ix->docs, hit->doc);
+    double score, found = distance_of(m, m->knn_field, hit->distance), distance = found;
+    if (doc != NULL && match_still_holds(m, doc, &score, &distance)) {
+        m->hits_hold &= !may_repeat || distance <= found;
+        return;
     }
-    return hold;
+    uint64_t bit = UINT64_C(1) << hit->doc % 64;
+    bool is_in_filter = hit->doc < m->filter.docs && (m->filter.only[hit->doc / 64] & bit);
+    m->hits_hold &= !may_repeat && !is_in_filter;
+    if (!is_in_filter) return;
+    m->filter.only[hit->doc / 64] &= ~bit;
+    m->filter.count--;
+}
+
+static void tell_hit(void *match, const struct vector_hit *hit)
+{
+    struct match *m = match;
+    const struct visit *v = m->visit;
+    const struct doc *doc = docs_by_first(&m->ix->docs, hit->doc);
+    if (doc == NULL) return;
+    double score = score_of(m, doc, m->only_scores != NULL ? (double)m->only_scores[hit->doc] : 0);
+    double distance = distance_of(m, m->knn_field, hit->distance);
+    if (match_still_holds(m, doc, &score, &distance)) v->each(v->ctx, doc, score, distance);
 }
 
 /* Reports the matches that were added during a KNN and are not among its hits. One of them may
  * replace a hit that was deleted. The caller keeps the k nearest of all that it is told. */
-static COLD void tell_added(struct match *m, const struct visit *v, const struct vector_hit *hits,
-                            uint32_t count)
+static COLD void tell_added(struct match *m, const struct visit *v)
 {
+    uint32_t count;
+    const struct vector_hit *hits = field_search_hits(m->search, &count);
     const struct docs *docs = &m->ix->docs;
     struct docset told = {0};
     double *scores = m->reading.scores;
@@ -986,23 +993,25 @@ static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
         begin_search(m, m->knn_field, &q);
     }
     if (m->search == NULL) return false;
-    while (field_search_step(m->search, us_left(until)))
-        if (slice_over(until)) return true;
-    uint32_t count;
-    const struct vector_hit *hits = field_search_hits(m->search, &count);
-    bool hold = likely(m->began == m->ix->stamp) || hits_hold(m, hits, count);
-    for (uint32_t i = 0; hold && i < count; i++) {
-        const struct doc *doc = docs_by_first(&m->ix->docs, hits[i].doc);
-        if (doc == NULL) continue;
-        double words = m->only_scores != NULL ? (double)m->only_scores[hits[i].doc] : 0;
-        double score = score_of(m, doc, words);
-        double distance = distance_of(m, m->knn_field, hits[i].distance);
-        if (match_still_holds(m, doc, &score, &distance)) v->each(v->ctx, doc, score, distance);
+    if (m->with_hits == HITS_AWAITED) {
+        if (field_search_run(m->search, until)) return true;
+        m->with_hits = HITS_CHECKED;
+        m->hits_hold = true;
+        m->knn_tries += m->began != m->ix->stamp;
     }
-    if (hold && unlikely(m->first_end != m->ix->docs.end)) tell_added(m, v, hits, count);
-    field_search_free(m->search);
-    m->search = NULL;
-    return !hold && !plan_repeat_knn(m->q->plan);
+    if (m->with_hits == HITS_CHECKED) {
+        if (unlikely(m->began != m->ix->stamp) && field_search_take(m->search, check_hit, m, until))
+            return true;
+        m->with_hits = HITS_TAKEN;
+        /* This comes first, because a key that is added in a later pause may have been reported. */
+        if (m->hits_hold && unlikely(m->first_end != m->ix->docs.end)) tell_added(m, v);
+    }
+    m->visit = v;
+    bool more = m->hits_hold && field_search_take(m->search, tell_hit, m, until);
+    m->visit = NULL;
+    if (more) return true;
+    end_search(m);
+    return !m->hits_hold && !plan_repeat_knn(m->q->plan);
 }
 
 /* ---- distances with names */
@@ -1010,10 +1019,7 @@ static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
 static double distance_in(const struct near *n, uint32_t number)
 {
     if (n != NULL && n->rejudged == number) return n->distance;
-    struct vector_hit key = {.doc = number};
-    const struct vector_hit *hit =
-        n == NULL || n->count == 0 ? NULL : bsearch(&key, n->hits, n->count, sizeof key, by_doc);
-    return hit == NULL ? (double)NAN : (double)hit->distance;
+    return n != NULL ? (double)distances_get(&n->distances, number) : (double)NAN;
 }
 
 void match_yields(const struct match *m, const struct doc *doc, double distance,
@@ -1120,6 +1126,8 @@ bool match_open(struct engine_host *host, struct index *ix, struct query *q, str
 
 void match_close(struct match *m)
 {
+    for (struct near *n = m->nears; n != NULL; n = n->next)
+        distances_free(&n->distances);
     close_node(m->q->root);
     if (m->search != NULL) field_search_free(m->search);
     if (m->only_scores != NULL)

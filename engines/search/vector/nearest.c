@@ -36,15 +36,26 @@ void nearest_push(struct nearest *n, uint64_t key)
     n->items[at] = key;
 }
 
-void nearest_sort(struct nearest *n)
+bool nearest_sort_some(struct nearest *n, uint64_t *done, uint64_t steps)
 {
-    for (uint32_t i = n->count / 2; i-- > 0;)
-        sink(n->items, n->count, i, n->items[i]);
-    for (uint32_t left = n->count; left > 1;) {
-        uint64_t last = n->items[--left];
+    uint64_t inner = n->count / 2, all = inner + n->count;
+    for (; *done < all && steps > 0; ++*done, steps--) {
+        if (*done < inner) {
+            uint32_t i = (uint32_t)(inner - 1 - *done);
+            sink(n->items, n->count, i, n->items[i]);
+            continue;
+        }
+        uint32_t left = (uint32_t)(all - 1 - *done);
+        uint64_t last = n->items[left];
         n->items[left] = n->items[0];
         sink(n->items, left, 0, last);
     }
+    return *done < all;
+}
+
+void nearest_sort(struct nearest *n)
+{
+    (void)nearest_sort_some(n, &(uint64_t){0}, UINT64_MAX);
 }
 
 void nearest_free(struct nearest *n)

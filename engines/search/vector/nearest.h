@@ -37,6 +37,8 @@ struct nearest {
 };
 void nearest_push(struct nearest *n, uint64_t key);
 void nearest_sort(struct nearest *n); /* the least first; nothing can be pushed then */
+/* The same in so many steps at a time. *done is 0 at first. Returns true if it must be called again. */
+bool nearest_sort_some(struct nearest *n, uint64_t *done, uint64_t steps);
 void nearest_free(struct nearest *n);
 /* Would it be kept? */
 HOT_INLINE bool nearest_takes(const struct nearest *n, uint64_t key)

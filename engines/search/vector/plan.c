@@ -293,7 +293,8 @@ bool vector_plan_failed(const struct vector_plan *p)
 
 void plan_share(struct vector_plan *p, const struct vector_hit *hits, uint32_t count)
 {
-    if (count == 0 || hits[0].distance > p->bar) return;
+    /* No walk finds so many, and merging them would hold up the shard. */
+    if (count == 0 || hits[0].distance > p->bar || p->k > EF_GRAPH_MAX) return;
     pthread_mutex_lock(&p->lock);
     for (uint32_t i = 0; i < count; i++)
         nearest_push(&p->best, near_key(hits[i].distance, 0));

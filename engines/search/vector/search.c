@@ -16,9 +16,10 @@
 #define BATCH 64u
 #define MEASURED_AT_ONCE VECTOR_PREFETCH_MAX
 #define PENDING_MAX 1024u /* candidates of a scan that wait to be measured */
+#define SORTED_AT_ONCE 1024u
 #define SPARE 16u /* of the nearest by estimate, so many may be removed while a scan pauses */
 
-enum stage { PLAN, BEGIN, SCAN, SCAN_ONLY, MEASURE, DONE };
+enum stage { PLAN, BEGIN, SCAN, SCAN_ONLY, MEASURE, SORT, DONE };
 
 struct vector_search {
     struct vectors *v;
@@ -38,6 +39,7 @@ struct vector_search {
     struct nearest best; /* documents by distance */
     struct vector_hit *hits;
     uint32_t hits_count, measured;
+    uint64_t sorted; /* The steps that the sorting of `best` has taken. */
 };
 
 /* ---- start and end */
@@ -136,7 +138,7 @@ static void begin_measure(struct vector_search *s, enum stage after)
 /* One step of a scan is through. */
 static void scan_on(struct vector_search *s, bool ends)
 {
-    if (ends || s->near.count >= PENDING_MAX) begin_measure(s, ends ? DONE : s->stage);
+    if (ends || s->near.count >= PENDING_MAX) begin_measure(s, ends ? SORT : s->stage);
 }
 
 static void scan(struct vector_search *s)
@@ -254,7 +256,7 @@ static void begin(struct vector_search *s)
     }
     look_at_tail(s, (uint32_t)departed);
     if (departed > 0 && !s->ranged) drop_repeats(&s->near);
-    begin_measure(s, DONE);
+    begin_measure(s, SORT);
 }
 
 /* ---- exact distances */
@@ -317,7 +319,6 @@ float vectors_distance(const struct vectors *v, struct bytes query, struct bytes
 
 static void finish(struct vector_search *s)
 {
-    nearest_sort(&s->best);
     uint32_t count = 0;
     for (uint32_t i = 0; i < s->best.count; i++)
         if (i == 0 || s->best.items[i] != s->best.items[count - 1])
@@ -374,7 +375,6 @@ static void measure(struct vector_search *s)
     if (s->measured < s->near.count) return;
     s->near.count = 0;
     s->stage = s->after;
-    if (s->stage == DONE) finish(s);
 }
 
 bool vector_search_step(struct vector_search *s, uint32_t budget_us)
@@ -382,9 +382,8 @@ bool vector_search_step(struct vector_search *s, uint32_t budget_us)
     struct vectors *v = s->v;
     uint64_t before = v->compared;
     if (s->stage == PLAN && vector_plan_step(v, s->plan, budget_us)) return true;
-    if (s->stage != DONE && s->is_centred != v->is_centred)
-        s->stage = BEGIN; /* all codes are new */
-    while (s->stage != DONE && graph_us(v, before) <= budget_us) {
+    if (s->stage < SORT && s->is_centred != v->is_centred) s->stage = BEGIN; /* all codes are new */
+    while (s->stage == SORT || (s->stage != DONE && graph_us(v, before) <= budget_us)) {
         switch (s->stage) {
         case PLAN:
         case BEGIN:
@@ -399,6 +398,10 @@ bool vector_search_step(struct vector_search *s, uint32_t budget_us)
         case MEASURE:
             if (s->q.is_at_hand != NULL && !batch_is_at_hand(s)) return true;
             measure(s);
+            break;
+        case SORT:
+            if (nearest_sort_some(&s->best, &s->sorted, SORTED_AT_ONCE)) return true;
+            finish(s);
             break;
         case DONE:
             break;
