@@ -10,6 +10,9 @@
 
 #define NO_LEADER_MS 5000u
 #define REMOVAL_MS 30000u
+/* The topology can change between the choice of a step and its commit, as when a replica catches
+ * up. So a refused step is chosen anew, and only this many refusals end the removal. */
+#define REFUSALS_MAX 3u
 
 struct removal {
     struct removal *next;
@@ -19,6 +22,7 @@ struct removal {
     uint64_t begun_ms, leader_ms; /* When the removal began, and when a leader was last known. */
     struct ctl_call call;
     bool proposing;
+    uint32_t refusals;
     char error[CTL_TEXT_BYTES];
 };
 
@@ -65,7 +69,7 @@ static void step_done(struct ctl_call *call, const struct ctl_result *result)
 {
     struct removal *r = container_of(call, struct removal, call);
     r->proposing = false;
-    if (result->outcome == CTL_REFUSED) fail(r, result->text);
+    if (result->outcome == CTL_REFUSED && ++r->refusals == REFUSALS_MAX) fail(r, result->text);
 }
 
 static void propose(struct loop *l, struct removal *r, uint32_t type, const void *body)

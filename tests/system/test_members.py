@@ -15,7 +15,7 @@ import redis
 from moonlib.certs import Certificates
 from moonlib.cluster import Cluster, Node, soon, start_cluster
 from moonlib.faulty import build_library
-from moonlib.groups import ask
+from moonlib.groups import ask, group_info, in_sync
 from moonlib.resp import Client, encode, parse, to_python
 from moonlib.server import ROOT, StartFailed, free_port, moon_binary, start_moon
 from moonlib.together import together
@@ -150,6 +150,27 @@ def test_add_node_and_del_node(six):
     assert new.call("FCALL", "one", 0) == 1
     new.call("CLUSTER", "RESET")
     six.settle()
+
+
+def test_a_replica_that_catches_up_while_it_is_forgotten():
+    """The leader gets the primary's word that the replica is in sync, and behind it a FORGET that was chosen without knowing that."""
+    with start_cluster(primaries=3, args=PATIENT) as cluster:
+        leader = cluster.leader()
+        primary = next(node for node in cluster.primaries if node is not leader)
+        replica = cluster.add(primary)
+        cluster.settle()
+        in_sync([primary, replica])
+        replica.signal(signal.SIGSTOP)
+        soon(lambda: str(group_info(primary)).count("standing=in-sync") == 1)
+        leader.signal(signal.SIGSTOP)
+        replica.signal(signal.SIGCONT)
+        time.sleep(0.3)
+        with primary.client() as c:
+            c.send(encode(["CLUSTER", "FORGET", replica.id]))
+            time.sleep(0.1)
+            leader.signal(signal.SIGCONT)
+            assert c.read_raw() == b"+OK\r\n"
+        assert replica.id not in primary.view()
 
 
 def test_nodes_with_keys_meet_if_their_slots_are_apart():
