@@ -135,6 +135,13 @@ def test_tags_and_ranges_are_looked_for_in_all_named_fields(c):
     assert "too many parts" in refusal(c, "FT.SEARCH", "i", "@f" + "|g" * 99 + ":{a" + "|b" * 99 + "}")
 
 
+def test_64_fields_anywhere_in_a_schema_can_know_that_they_are_missing(c):
+    c.call("FT.CREATE", "i", "SCHEMA", *(word for i in range(165) for word in [f"f{i}", "TAG"] + ["INDEXMISSING"] * (i >= 100)))
+    c.pipeline([("HSET", 0, "f100", "x", "f163", "x"), ("HSET", 1, "f0", "x", "f100", "x"), ("HDEL", 0, "f100")])
+    assert (found(c, "ismissing(@f100)"), found(c, "ismissing(@f163)")) == ([0], [1])
+    assert "first 64 fields" in refused(c, "FT.SEARCH i ismissing(@f164)")
+
+
 def test_texts_are_equal_only_if_their_bytes_are(c):
     c.call("FT.CREATE", "i", "SCHEMA", "f", "TAG", "n", "NUMERIC")
     c.pipeline([("HSET", i, "f", f, "n", "7.0") for i, f in enumerate(["007", "7", "12345678901234567890", "12345678901234567891"])])

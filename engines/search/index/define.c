@@ -325,6 +325,8 @@ static bool read_field(struct definition *d, struct args *a, struct buf *why)
     for (uint32_t i = type_at; i < a->at; i++)
         note_if_new(d, a->v[i]);
     f->keeps_case |= d->on_json && f->sortable; /* as in RediSearch */
+    if (f->knows_missing && d->missing_count < 64)
+        f->missing_bit = UINT64_C(1) << d->missing_count++;
     if (f->kind == FIELD_TEXT) f->text = d->texts_count++;
     d->fields_count++;
     if (d->fields_count <= INDEX_FIELDS_MAX && d->texts_count <= TEXT_FIELDS_MAX) return true;

@@ -30,6 +30,8 @@ struct field {
     enum field_kind kind;
     uint32_t text; /* TEXT: its number among those */
     bool sortable, keeps_case, unindexed, knows_missing, knows_empty, with_suffixes;
+    uint64_t
+        missing_bit; /* Its bit in doc.has. Only the first 64 fields with INDEXMISSING have one. */
     bool no_stem, case_sensitive, phonetic, planar;
     /* It stands behind the others and has no name: the unindexed TAG of LANGUAGE_FIELD, then the NUMERIC of SCORE_FIELD. */
     bool is_hidden;
@@ -63,8 +65,9 @@ struct definition {
     struct arena arena; /* of the filter and the paths */
     struct field *fields;
     uint32_t fields_count, fields_cap, texts_count;
-    uint32_t named_count; /* The fields that are not hidden. */
-    struct bytes *argv;   /* the name, then the options */
+    uint32_t missing_count; /* The fields with a missing_bit. */
+    uint32_t named_count;   /* The fields that are not hidden. */
+    struct bytes *argv;     /* the name, then the options */
     uint32_t argc;
     uint8_t *text; /* their bytes */
     size_t text_bytes;

@@ -9,7 +9,7 @@
 
 struct doc {
     uint32_t number, first;
-    uint64_t has;      /* bits of the first 64 fields: it has them */
+    uint64_t has;      /* The missing_bit of each field that it has. */
     int64_t expire_ms; /* -1: never */
     int64_t
         written_us; /* When it got its number. Across shards, this orders hits that are equal otherwise. */

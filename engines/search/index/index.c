@@ -509,11 +509,11 @@ static void give_up(struct index *ix, struct doc *doc, const struct values *was,
     drop_doc(ix, doc);
 }
 
-static void note_fields(struct doc *doc, const struct values *now, uint32_t fields)
+static void note_fields(struct doc *doc, const struct values *now, const struct definition *d)
 {
     doc->has = 0;
-    for (uint32_t i = 0; i < fields && i < 64; i++)
-        if (now->v[i].data != NULL) doc->has |= UINT64_C(1) << i;
+    for (uint32_t i = 0; d->missing_count > 0 && i < d->fields_count; i++)
+        if (now->v[i].data != NULL) doc->has |= d->fields[i].missing_bit;
 }
 
 static bool same(struct bytes a, struct bytes b)
@@ -590,7 +590,7 @@ static struct doc *add_doc(struct index *ix, const struct db_key *key, const str
         give_up(ix, doc, NULL, now, i, why);
         return NULL;
     }
-    note_fields(doc, now, ix->def->fields_count);
+    note_fields(doc, now, ix->def);
     docs_set_expire(&ix->docs, doc, expire_ms);
     return doc;
 }
@@ -640,7 +640,7 @@ static void change_doc(struct index *ix, const struct db_key *key, struct values
         give_up(ix, doc, was, now, i, why);
         return;
     }
-    note_fields(doc, now, ix->def->fields_count);
+    note_fields(doc, now, ix->def);
     docs_set_expire(&ix->docs, doc, expire_ms);
 }
 

@@ -208,12 +208,11 @@ static bool open_missing(const struct match *m, struct node *n, struct buf *why)
         n->kind = NODE_NONE;
         return true;
     }
-    if (f->knows_missing && f - d->fields < 64) {
-        n->missing_bit = UINT64_C(1) << (f - d->fields);
-        return true;
-    }
-    buf_addf(why, "'ismissing' requires field '%.*s' to be defined with 'INDEXMISSING'",
-             (int)name.len, (const char *)name.data);
+    n->missing_bit = f->missing_bit;
+    if (n->missing_bit != 0) return true;
+    buf_addf(why, "'ismissing' requires field '%.*s' to be defined with 'INDEXMISSING'%s",
+             (int)name.len, (const char *)name.data,
+             f->knows_missing ? " among the first 64 fields that have this option" : "");
     return false;
 }
 
