@@ -16,7 +16,8 @@ from moonlib.released import released_binary
 from moonlib.server import start_moon
 from moonlib.together import until
 from moonlib.workspaces import Workspace
-from test_search_saved import FIXTURES, checkpoint
+from test_search_saved import FIXTURES, checkpoint, nearest, vector
+from test_search_saved import restored as restored_vectors
 
 DOCS = 1200
 WORDS = ["the", "run", "runs", "running", "runner", "café", "cafe", "Cafés", "straße", "ΟΔΟΣ", "東京都", "smith", "smyth", "a\\-b", "x" * 200, "☃", "Häuser",
@@ -192,6 +193,16 @@ def test_json_with_vectors_in_a_workspace(tmp_path):
         assert_as_if_built(c, definition)
         assert info(admin, "search")["search_restored_documents"] == "398"
         assert c.call("FT.SEARCH", "i", "*=>[KNN 3 @v $q]", "NOCONTENT", "PARAMS", 2, "q", struct.pack("<f", -9))[1:] == [b"1", b"0", b"3"]
+
+
+def test_the_links_of_vectors_wait_for_the_words(tmp_path):
+    with start(tmp_path) as node, node.client() as c:
+        c.call("FT.CREATE", "i", "SCHEMA", "v", "VECTOR", "HNSW", 10, "TYPE", "FLOAT32", "DIM", 4, "DISTANCE_METRIC", "L2", "M", 4, "EF_CONSTRUCTION", 30, "t", "TEXT")
+        c.pipeline([("HSET", i, "t", f"w{i}", "v", vector(i)) for i in range(2500)] + [("FT.COMPACT", "i")])
+        checkpoint(c)
+    with start(tmp_path) as node, node.client() as c:
+        until(lambda: restored_vectors(c) == 2500)
+        assert (restored(c), nearest(c, range(0, 2500, 50))) == (2500, [*range(0, 2500, 50)])
 
 
 def test_offloaded_documents(folder):

@@ -186,7 +186,8 @@ bool segment_is_mine(const struct segment *g, const struct shard *s)
 static bool leave(struct segment *g, const struct shard *s)
 {
     if (g->readers == 0) return true;
-    if ((g->readers &= ~(UINT64_C(1) << s->index)) != 0) return false;
+    g->readers &= ~(UINT64_C(1) << s->index);
+    if (g->readers != 0) return false;
     *(g->newer != NULL ? &g->newer->older : &newest) = g->older;
     if (g->older != NULL) g->older->newer = g->newer;
     return true;
