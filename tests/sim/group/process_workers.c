@@ -1,6 +1,7 @@
 /* tests/sim/group/process_workers.c: the threads of one node, as far as node/replication/group needs them. Each worker has a real shard
  * and reactor. They take whole turns, in an order drawn by the seed, and only when something would wake a real one. */
 #include "cluster/topology/slotmap.h"
+#include "engines/search/loading.h"
 #include "node/cluster/cluster.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
@@ -99,6 +100,12 @@ void saving_over(void)
 void role_set_replica(bool replica)
 {
     node.role_limits = replica ? ROLE_REPLICA : 0;
+}
+
+/* The simulated nodes have no search engine. */
+void search_set_loading(struct shard *s, bool on)
+{
+    (void)s, (void)on;
 }
 
 /* ---- the ctl thread */
