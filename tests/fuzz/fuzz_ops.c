@@ -9,6 +9,13 @@
     (16u << 20) /* A few bytes can ask for gigabytes of zeros, which take long to compare. */
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+const char *__asan_default_options(void);
+
+/* An effect may rightly create a filter of many gigabytes. Here that fails, as on a small machine. */
+const char *__asan_default_options(void)
+{
+    return "max_allocation_size_mb=64:allocator_may_return_null=1";
+}
 
 static void check_words(struct engine_commands *to, const struct bytes *words, uint32_t count)
 {

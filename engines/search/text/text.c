@@ -319,7 +319,8 @@ void text__close(struct text *t)
     if (o->doc == NO_DOC) return;
     struct chunk *c = text__enter(t, o->doc, countable(o->words));
     uint64_t most = 0;
-    for (const struct entry *e = o->entries; e < o->entries + o->entries_count; e++) {
+    for (uint32_t k = 0; k < o->entries_count; k++) {
+        const struct entry *e = &o->entries[k];
         __builtin_prefetch((void *)((uintptr_t)e->term->in.tail + e->term->in.tail_len), 1);
         most = e->tf > most ? e->tf : most;
     }
