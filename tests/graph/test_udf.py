@@ -69,7 +69,8 @@ def test_what_javascript_returns(g):
     assert run(g, "[new Set([1, 1]), new Map([[1, 2]]), undefined, 2n ** 62n, 2 ** 60, /a/g, '\\ud800', [, 1]]") == [
         [1], {"1": 2}, None, 2**62, 2.0**60, "/a/g", "\ufffd", [None, 1]]
     for code, words in {"2n ** 63n": "64 bits", "Symbol()": "symbol", "Promise.resolve(1)": "async", "{ let a = []; a.push(a); a }": "itself",
-                        "(function f() { f() })()": "stack", "throw 'plain'": "plain", "fetch": "'fetch' is not defined",
+                        "(function f() { f() })()": "stack", "throw 'plain'": "plain",
+                        "throw Object.create(null)": "no Error", "fetch": "'fetch' is not defined",
                         "falkor.register('late', () => 1)": "only be called", "new Map([[1, 1], ['1', 2]])": "no value"}.items():
         with pytest.raises(ReplyError, match=f"^UDF Exception: .*{words}"):
             run(g, code)

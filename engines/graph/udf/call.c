@@ -8,7 +8,7 @@
 #include "engines/graph/udf/udf_priv.h"
 #include "shard/base/log.h"
 
-#define CALL_WORK 500 /* A round trip takes about 10 µs. */
+#define CALL_WORK 512 /* It makes the query look at its clock after each round trip. */
 #define LOGGED_BYTES_MAX 2000u
 #define TEXT(literal) gv_string(BYTES_LIT(literal))
 #define LIST(...)                                                                                  \

@@ -171,6 +171,8 @@ int gudf_engine_main(const char *memory_limit)
     /* The interpreter needs no executable memory. The collector paces itself by what it takes for the machine's memory. */
     (void)setenv("JSC_useJIT", "false", 1);
     (void)setenv("JSC_useWasm", "false", 1);
+    (void)setenv("JSC_useConcurrentGC", "false",
+                 1); /* Its thread could fall behind on a busy machine. */
     (void)setenv("JSC_forceRAMSize", bytes <= UINT32_MAX ? memory_limit : "4294967295", 1);
     if (!load_engine()) _exit(UDF_EXIT_NO_ENGINE);
     js_ref context = js.JSGlobalContextCreate(NULL);

@@ -107,10 +107,16 @@
     return next();
   }
 
+  // Regular expressions are slow without a JIT, so most strings avoid them.
+  function escaped(text) {
+    if (text.isWellFormed?.() && !text.includes("\x00") && !text.includes("\x01") && !text.includes("\x02")) return text;
+    return text.replace(/[\x00-\x02]|\p{Surrogate}/gu, (c) => c > "\x02" ? "\uFFFD" : "\x02" + c.charCodeAt(0));
+  }
+
   function scalarToken(value) {
     if (value === null || value === undefined) return "n";
     switch (typeof value) {
-      case "string": return "s" + value.replace(/[\x00-\x02]|\p{Surrogate}/gu, (c) => c > "\x02" ? "\uFFFD" : "\x02" + c.charCodeAt(0));
+      case "string": return "s" + escaped(value);
       case "number": return (Number.isSafeInteger(value) ? "i" : "d") + value;
       case "boolean": return value ? "t" : "f";
       case "bigint":
@@ -153,7 +159,7 @@
   // ---- requests
 
   function describe(error, withType) {
-    if (!(error instanceof Error)) return String(error);
+    if (!(error instanceof Error)) return typeof error === "object" ? "the code threw an object that is no Error" : String(error);
     const text = String(error.message).replace(/^Can't find variable: (.*)/, "'$1' is not defined");
     const place = error.sourceURL ? ` (library ${error.sourceURL}, line ${error.line})` : "";
     return (withType ? error.name + ": " : "") + text.slice(0, 250) + place;

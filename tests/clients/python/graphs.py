@@ -93,6 +93,16 @@ def plans_and_management(server):
 
 
 @check
+def user_defined_functions(server):
+    db, graph = FalkorDB(HOST, server.port), roads(server.port)
+    db.udf_load("places", "falkor.register('near', city => city.getNeighbors({direction: 'both'}).length)", True)
+    assert graph.query("MATCH (c:City) RETURN places.near(c)").result_set == [[1], [1]]
+    assert db.udf_list("places")[0][3] == ["near"]
+    db.udf_delete("places")
+    assert "Unknown function" in error_of(graph.query, "RETURN places.near(1)")
+
+
+@check
 def bulk_loader(server):
     with tempfile.TemporaryDirectory() as folder:
         people, knows = pathlib.Path(folder, "Person.csv"), pathlib.Path(folder, "KNOWS.csv")
