@@ -13,7 +13,6 @@ PROGRAMS = {
     "go-redis": ("go", "bin/goredis"),
     "jedis": ("java", "clients.JedisWork"),
     "celery, rq, dramatiq, huey, channels": ("python", "frameworks.py"),
-    "redisvl, langchain": ("python", "vector_stores.py"),
     "bullmq, bull, socket.io, rate-limiter-flexible": ("node", "frameworks.mjs"),
     "asynq, redis_rate, redsync": ("go", "bin/frameworks"),
     "redisson, spring-session": ("java", "clients.FrameworksWork"),
@@ -37,6 +36,7 @@ def test_falkordb_and_langchain(served):
 
 @pytest.mark.timeout(1500)
 @pytest.mark.parametrize("served", [1, 4], indirect=True)  # redis-server has no JSON and no search
-def test_frameworks_that_keep_documents(served):
-    argv, folder = command("python", "documents.py")
+@pytest.mark.parametrize("program", ["documents.py", "vector_stores.py"])
+def test_frameworks_that_keep_documents(served, program):
+    argv, folder = command("python", program)
     served.passes(argv, cwd=folder)

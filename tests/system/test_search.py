@@ -13,7 +13,7 @@ from redis.commands.search.field import GeoField, NumericField, TagField, TextFi
 from redis.commands.search.index_definition import IndexDefinition
 from redis.commands.search.query import Query
 
-from moonlib.resp import encode
+from moonlib.resp import encode, parse
 from moonlib.server import start_moon
 from moonlib.setups import seconds
 from moonlib.together import until
@@ -306,6 +306,35 @@ def test_resp3(node, db):
         rows = resp3.ft("fruit").aggregate(AggregateRequest("*").group_by([], reducers.count().alias("n")))
         assert rows["results"][0]["extra_attributes"] == {"n": "3"}
         assert resp3.module_list()[0]["name"] == "search"
+
+
+def maps_in(reply):
+    """Yields every map of a parsed reply as its list of names and values."""
+    if isinstance(reply.held, list):
+        if reply.kind == "%":
+            yield [element.held for element in reply.held]
+        for element in reply.held:
+            yield from maps_in(element)
+
+
+@pytest.mark.parametrize("more_fields", [0, 1000])
+@pytest.mark.parametrize("query, name, value", [
+    ("FT.SEARCH i NEAREST RETURN 3 a d a", b"d", b"0"),  # LangChain asks like this
+    ("FT.SEARCH i NEAREST", b"d", b"own"),
+    ("FT.SEARCH i * RETURN 6 a AS x d AS x", b"x", b"own"),
+    ("FT.AGGREGATE i * LOAD * APPLY 1 AS d", b"d", b"1"),
+    ("FT.AGGREGATE i * GROUPBY 2 @a @a REDUCE COUNT 0 AS n", b"n", b"1"),
+    ("FT.HYBRID i SEARCH x VSIM @v $q LOAD 2 @a @a PARAMS 2 q AAAA", b"a", b"x"),
+])
+def test_a_map_has_each_name_once(node, db, query, name, value, more_fields):
+    db.execute_command("FT.CREATE i SCHEMA a TEXT SORTABLE v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2")
+    db.hset("k", mapping={"a": "x", "d": "own", "v": "AAAA", **{f"f{i}": i for i in range(more_fields)}})
+    nearest = ["*=>[KNN 1 @v $q AS d]", "PARAMS", 2, "q", "AAAA"]
+    with node.client(resp=3) as c:
+        reply = parse(c.call_raw(*[word for part in query.split() for word in (nearest if part == "NEAREST" else [part])]))
+    fields, = (pairs for pairs in maps_in(reply) if name in pairs[::2])
+    assert len(set(fields[::2])) == len(fields) // 2
+    assert fields[1::2][fields[::2].index(name)] == value
 
 
 def test_many_questions_at_once(node, db):

@@ -10,6 +10,7 @@
 
 #include "engines/search/aggregate/cursors.h"
 #include "engines/search/aggregate/rows.h"
+#include "engines/search/query/field_map.h"
 #include "engines/search/query/hybrid.h"
 #include "engines/search/rights.h"
 #include "shard/base/limits.h"
@@ -156,7 +157,7 @@ static void reply_field(struct reply *r, struct bytes name, const struct value *
 static void reply_row(struct reply *r, const struct columns *c, const struct value *one)
 {
     int64_t pairs = 0;
-    struct reply_later later = reply_later(r, '%');
+    struct field_map map = field_map_begin(r);
     for (uint32_t i = 0; c->first && i + 1 < one[0].count; i += 2)
         reply_field(r, one[0].items[i].text, &one[0].items[i + 1], &pairs);
     for (uint32_t i = c->first; i < c->count; i++) {
@@ -167,7 +168,7 @@ static void reply_row(struct reply *r, const struct columns *c, const struct val
                       (value_is_null(&one[i]) || is_among_all || is_nan || c->v[i].is_terms);
         if (!absent) reply_field(r, c->v[i].name, &one[i], &pairs);
     }
-    reply_later_done(r, later, pairs);
+    field_map_end(r, map, pairs);
 }
 
 static void reply_sort_key(struct reply *r, const struct aggregate *a, const struct value *row)

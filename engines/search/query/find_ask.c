@@ -3,6 +3,7 @@
 #include <math.h>
 #include <stdio.h>
 
+#include "engines/search/query/field_map.h"
 #include "engines/search/query/hybrid.h"
 #include "shard/base/limits.h"
 
@@ -93,7 +94,7 @@ void asking_reply_fields(struct reply *r, const struct asking *a, const struct h
 {
     int64_t pairs = 0;
     uint32_t at;
-    struct reply_later later = reply_later(r, '%');
+    struct field_map map = field_map_begin(r);
     if (a->find.with_payloads) (void)take_payload(&fields);
     if (a->names_keys) add_pair(r, BYTES_LIT("__key"), one->key, &pairs);
     for (uint32_t i = 0; i < a->yields_count && (a->shows_scores || !a->find.has_return); i++)
@@ -114,7 +115,7 @@ void asking_reply_fields(struct reply *r, const struct asking *a, const struct h
         else if (returned && !a->names_keys && bytes_is(s.name, "__key"))
             add_pair(r, name, one->key, &pairs);
     }
-    reply_later_done(r, later, pairs);
+    field_map_end(r, map, pairs);
 }
 
 /* An explanation comes first in the fields of a hit, and is taken off them. */
