@@ -193,6 +193,8 @@ void compare_definitions(struct peer *source, struct sink *target, bool names_mi
     struct pair p = {.source = source, .target = target};
     compare_names(&p, (const struct bytes[]){BYTES_LIT("FUNCTION"), BYTES_LIT("LIST")}, 2,
                   "library", names_missing, said);
+    compare_names(&p, (const struct bytes[]){BYTES_LIT("GRAPH.UDF"), BYTES_LIT("LIST")}, 2,
+                  "graph library", names_missing, said);
     compare_names(&p, (const struct bytes[]){BYTES_LIT("FT._LIST")}, 1, "index", names_missing,
                   said);
 }

@@ -2,6 +2,7 @@
  * 0. A library is compiled once here to learn the names of its functions. They are stored with
  * it, so later plans find name clashes without compiling the other libraries. */
 #include "node/catalog/catalog_priv.h"
+#include "shard/rdb/rdb.h"
 #include "shard/script/library.h"
 
 struct def *functions__def_of(const struct library *l)
@@ -51,6 +52,12 @@ static void add_library(void *list, const struct library *l)
     defs_add(list, functions__def_of(l));
 }
 
+/* A flush keeps the libraries of GRAPH.UDF. */
+static bool is_flushed(const struct def *library, enum library_policy policy)
+{
+    return policy == LIBRARY_FLUSH && !rdb_library_is_javascript(library->words[1]);
+}
+
 /* Checks that the library may be stored. On false it has replied with an error. */
 static bool may_put(struct plan *p, const struct defs *new, const struct def *library,
                     enum library_policy policy)
@@ -58,7 +65,7 @@ static bool may_put(struct plan *p, const struct defs *new, const struct def *li
     const struct def *old = defs_find(p->base, library->key);
     const struct bytes *name = clash(new, NULL, library);
     if (name == NULL && policy != LIBRARY_FLUSH) name = clash(p->base, new, library);
-    if (policy == LIBRARY_APPEND && old != NULL &&
+    if (policy != LIBRARY_REPLACE && old != NULL && !is_flushed(old, policy) &&
         !(def_same(old, library) && plan__excuses(p, old)))
         reply_errorf(p->reply,
                      bytes_is(p->argv[1], "load") ? "ERR Library '%.*s' already exists"
@@ -76,7 +83,7 @@ static void put_all(struct plan *p, const struct defs *new, enum library_policy 
     EACH_DEF(old, defs_of(p->base, DEF_LIBRARY))
     {
         if (defs_find(new, old->key) != NULL) continue;
-        if (policy == LIBRARY_FLUSH)
+        if (is_flushed(old, policy))
             plan__drop(p, old);
         else
             bytes += old->value.len;

@@ -7,7 +7,9 @@
 
 #include "engines/graph/plan/query.h"
 #include "engines/graph/udf/udf.h"
+#include "node/acl/acl.h"
 #include "node/catalog/catalog_priv.h"
+#include "node/commands.h"
 #include "node/replication/group/link.h"
 #include "shard/resp/value.h"
 #include "shard/script/library.h"
@@ -287,9 +289,25 @@ static void reply_change(struct call *call, void *change, const struct bytes *pa
     mem_free(MEM_NODE, c, sizeof *c);
 }
 
+/* The node sends FUNCTION with its own rights. Without this check, a user who is only allowed @graph could change code that the
+ * statements of all users run. */
+static bool may_send(struct call *call, const char *verb)
+{
+    const struct bytes argv[] = {BYTES_LIT("FUNCTION"), bytes_of(verb), BYTES_LIT("")};
+    const struct request rq = {.spec = commands_find_sub(commands_by_own_name("FUNCTION"), argv[1]),
+                               .argv = argv,
+                               .argc = COUNT_OF(argv)};
+    uint16_t user = call_conn(call)->session.user;
+    if (acl_may_all(user) || acl_check(user, &rq).denied == ACL_OK) return true;
+    reply_errorf(call->reply,
+                 "NOPERM This use of GRAPH.UDF also needs the right to run FUNCTION %s", verb);
+    return false;
+}
+
 static void send_change(struct call *call, enum udf_verb verb, struct bytes name, struct bytes code)
 {
     const struct slotmap *map = call_conn(call)->worker->map;
+    if (!may_send(call, verb > UDF_REPLACE ? "DELETE" : "LOAD")) return;
     if (map != NULL && map->level < CATALOG_LEVEL) {
         reply_error(call->reply, "ERR A cluster gets user-defined functions when its upgrade is "
                                  "finished: moonctl cluster upgrade finish");

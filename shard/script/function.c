@@ -1,8 +1,11 @@
 /* FUNCTION, FCALL, FCALL_RO. Libraries belong to the node, whatever shard its connections are on. FUNCTION runs on shard 0,
- * so that its effects stand in one log in their order; FCALL runs where its keys are, as EVAL does. */
+ * so that its effects stand in one log in their order; FCALL runs where its keys are, as EVAL does.
+ * Libraries of JavaScript belong to GRAPH.UDF, so LIST, DUMP and FLUSH leave them out. */
 #include "shard/base/glob.h"
+#include "shard/exec/engine_key.h"
 #include "shard/rdb/rdb.h"
 #include "shard/rdb/types.h"
+#include "shard/resp/fields.h"
 #include "shard/script/script_priv.h"
 
 /* In replay a subcommand stands alone, without the word FUNCTION. */
@@ -75,8 +78,16 @@ static void say_exists(struct bytes name, struct buf *why)
     buf_addf(why, "ERR Library '%.*s' already exists", (int)name.len, (const char *)name.data);
 }
 
-static struct library *make_javascript_library(struct bytes text, bool replace, struct buf *why)
+static struct library *make_javascript_library(const struct exec *x, struct bytes text,
+                                               bool replace, struct buf *why)
 {
+    if (engine_type_refusal(x, UINT8_MAX) !=
+        NULL) { /* It waits as long as the newest type of key. */
+        buf_addf(why, "ERR JavaScript cannot be loaded while a member of the cluster runs the "
+                      "previous release, which could not hold it. Upgrade the nodes that `moonctl "
+                      "cluster upgrade status` names");
+        return NULL;
+    }
     struct library *l = library_of_javascript(text, why);
     if (l == NULL || replace || !libraries_have(buf_bytes(&l->name))) return l;
     say_exists(buf_bytes(&l->name), why);
@@ -88,7 +99,7 @@ static struct library *make_javascript_library(struct bytes text, bool replace, 
 static struct library *make_library(struct exec *x, struct bytes text, bool replace,
                                     struct buf *why)
 {
-    if (rdb_library_is_javascript(text)) return make_javascript_library(text, replace, why);
+    if (rdb_library_is_javascript(text)) return make_javascript_library(x, text, replace, why);
     struct script *s = script__state(x->shard);
     struct library *l = NULL;
     struct buf name;
@@ -185,11 +196,51 @@ static void cmd_delete(struct exec *x)
         reply_error(x->reply, "ERR Library not found");
 }
 
+/* Logs that the libraries of Lua with these names are gone. The record of a flush would delete those of JavaScript too. */
+static void log_flush(struct exec *x, struct bytes names, bool has_javascript)
+{
+    if (!has_javascript) log_effect(x, OP_FUNCTION_FLUSH, NULL);
+    while (has_javascript && names.len > 0) {
+        struct bytes name = fields_cut(&names, ' ');
+        log_effect(x, OP_FUNCTION_DELETE, &name);
+    }
+}
+
+/* Stores and logs the libraries, as libraries_put() takes them. */
+static bool put_and_log(struct exec *x, struct library *const *new, uint32_t count,
+                        enum library_policy policy, struct buf *why)
+{
+    struct buf lua = {.tag = MEM_SCRIPT}, javascript = {.tag = MEM_SCRIPT};
+    libraries_names(false, &lua);
+    libraries_names(true, &javascript);
+    bool ok = libraries_put(new, count, policy, why);
+    if (ok) {
+        exec_log_group_begin(x);
+        if (policy == LIBRARY_FLUSH) log_flush(x, buf_bytes(&lua), javascript.len > 0);
+        for (uint32_t i = 0; i < count; i++) {
+            struct bytes text = buf_bytes(&new[i]->text);
+            log_effect(x, OP_FUNCTION_LOAD, &text);
+        }
+        exec_log_group_end(x);
+    }
+    buf_free(&lua);
+    buf_free(&javascript);
+    return ok;
+}
+
 static void cmd_flush(struct exec *x)
 {
     if (!parse_flush(x)) return;
-    libraries_flush();
-    log_effect(x, OP_FUNCTION_FLUSH, NULL);
+    struct buf javascript = {.tag = MEM_SCRIPT};
+    libraries_names(true, &javascript);
+    if (x->replay != 0 || javascript.len == 0) {
+        libraries_flush();
+        log_effect(x, OP_FUNCTION_FLUSH, NULL);
+    } else {
+        (void)put_and_log(x, NULL, 0, LIBRARY_FLUSH,
+                          NULL); /* Without new libraries it cannot fail. */
+    }
+    buf_free(&javascript);
     reply_ok(x->reply);
 }
 
@@ -225,13 +276,14 @@ static void list_one(void *ctx, const struct library *l)
 {
     struct listing *list = ctx;
     struct reply *r = list->reply;
+    if (l->is_javascript) return;
     if (!list->all && !glob_match(list->pattern, buf_bytes(&l->name), true)) return;
     list->count++;
     reply_map(r, 3 + list->with_code);
     reply_bulk_text(r, "library_name");
     reply_bulk(r, buf_bytes(&l->name));
     reply_bulk_text(r, "engine");
-    reply_bulk_text(r, l->is_javascript ? "JAVASCRIPT" : "LUA");
+    reply_bulk_text(r, "LUA");
     reply_bulk_text(r, "functions");
     reply_array(r, l->count);
     for (uint32_t i = 0; i < l->count; i++)
@@ -291,6 +343,7 @@ static void cmd_kill(struct exec *x)
 static void dump_one(void *ctx, const struct library *l)
 {
     struct buf *out = ctx;
+    if (l->is_javascript) return;
     buf_add_byte(out, RDB_OP_FUNCTION);
     rdb_add_text(out, buf_bytes(&l->text));
 }
@@ -353,17 +406,8 @@ static void restore(struct exec *x, struct bytes inside, enum library_policy pol
     uint32_t count = (uint32_t)(new.len / sizeof *all);
     bool ok = why.len == 0 && exec_reserve(x, log_bytes(all, count));
     bool refused = why.len == 0 && !ok; /* and replied */
-    if (ok) ok = libraries_put(all, count, policy, &why);
-    if (ok) {
-        exec_log_group_begin(x);
-        if (policy == LIBRARY_FLUSH) log_effect(x, OP_FUNCTION_FLUSH, NULL);
-        for (uint32_t i = 0; i < count; i++) {
-            struct bytes text = buf_bytes(&all[i]->text);
-            log_effect(x, OP_FUNCTION_LOAD, &text);
-        }
-        exec_log_group_end(x);
-        reply_ok(x->reply);
-    }
+    if (ok) ok = put_and_log(x, all, count, policy, &why);
+    if (ok) reply_ok(x->reply);
     for (uint32_t i = 0; !ok && i < count; i++)
         library_drop(all[i]);
     if (!ok && !refused) reply_why(x, &why);

@@ -15,7 +15,7 @@
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 /* Under the lock. */
 static struct library **all; /* by name */
-static uint32_t all_count, all_cap, functions_count;
+static uint32_t all_count, all_cap;
 static size_t text_bytes;
 static struct library_function *buckets[BUCKETS];
 static _Atomic uint64_t version = 1;
@@ -181,7 +181,6 @@ static struct library *take_out(uint32_t at)
             link = &(*link)->next;
         *link = (*link)->next;
     }
-    functions_count -= l->count;
     text_bytes -= l->text.len;
     return l;
 }
@@ -204,7 +203,6 @@ static void put_in(struct library *l)
         f->next = buckets[f->hash % BUCKETS];
         buckets[f->hash % BUCKETS] = f;
     }
-    functions_count += l->count;
     text_bytes += l->text.len;
 }
 
@@ -227,13 +225,13 @@ static bool fits(const struct library *l, struct buf *why)
     return false;
 }
 
-/* Who makes room for new ones: libraries of their names, or all. */
+/* Who makes room for new ones: libraries of their names, or all of Lua. */
 static uint32_t take_out_old(struct library *const *new, uint32_t count, enum library_policy policy,
                              struct library **old)
 {
     uint32_t n = 0;
-    while (policy == LIBRARY_FLUSH && all_count > 0)
-        old[n++] = take_out(all_count - 1);
+    for (uint32_t at = all_count; policy == LIBRARY_FLUSH && at > 0; at--)
+        if (!all[at - 1]->is_javascript) old[n++] = take_out(at - 1);
     for (uint32_t i = 0; policy == LIBRARY_REPLACE && i < count; i++) {
         bool found;
         uint32_t at = place_of(buf_bytes(&new[i]->name), &found);
@@ -335,6 +333,17 @@ void libraries_each(void (*each)(void *ctx, const struct library *l), void *ctx)
     (void)pthread_mutex_unlock(&lock);
 }
 
+void libraries_names(bool of_javascript, struct buf *out)
+{
+    (void)pthread_mutex_lock(&lock);
+    for (uint32_t i = 0; i < all_count; i++) {
+        if (all[i]->is_javascript != of_javascript) continue;
+        buf_add_bytes(out, buf_bytes(&all[i]->name));
+        buf_add_byte(out, ' ');
+    }
+    (void)pthread_mutex_unlock(&lock);
+}
+
 uint64_t libraries_version(void)
 {
     return atomic_load_explicit(&version, memory_order_acquire);
@@ -343,7 +352,11 @@ uint64_t libraries_version(void)
 void libraries_counts(uint32_t *libraries_out, uint32_t *functions_out)
 {
     (void)pthread_mutex_lock(&lock);
-    *libraries_out = all_count;
-    *functions_out = functions_count;
+    *libraries_out = *functions_out = 0;
+    for (uint32_t i = 0; i < all_count; i++) {
+        if (all[i]->is_javascript) continue;
+        ++*libraries_out;
+        *functions_out += all[i]->count;
+    }
     (void)pthread_mutex_unlock(&lock);
 }

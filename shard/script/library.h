@@ -44,7 +44,7 @@ struct library *library_of_javascript(struct bytes text, struct buf *why);
 /* ---- those that are known */
 
 enum library_policy { LIBRARY_APPEND, LIBRARY_REPLACE, LIBRARY_FLUSH };
-/* Takes them all, and the references to them, or none: *why holds the error. LIBRARY_FLUSH: all others go. */
+/* Takes them all, and the references to them, or none: *why holds the error. LIBRARY_FLUSH: all others of Lua go. */
 MUST_CHECK bool libraries_put(struct library *const *new, uint32_t count,
                               enum library_policy policy, struct buf *why);
 struct call;
@@ -61,7 +61,9 @@ void libraries_flush(void);
 struct library *libraries_find(struct bytes function);
 /* In the order of their names, under a lock: `each` asks nothing of this file. */
 void libraries_each(void (*each)(void *ctx, const struct library *l), void *ctx);
+/* Adds the names of the libraries of one language, each followed by a space. */
+void libraries_names(bool of_javascript, struct buf *out);
 uint64_t libraries_version(void); /* another one after each change */
-void libraries_counts(uint32_t *libraries_out, uint32_t *functions_out);
+void libraries_counts(uint32_t *libraries_out, uint32_t *functions_out); /* of Lua */
 
 #endif

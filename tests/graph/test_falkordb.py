@@ -84,6 +84,14 @@ def test_a_pattern_is_the_list_of_its_paths(g):
             g.rows(statement)
 
 
+def test_a_pattern_is_compared_only_with_a_list(g):
+    g.rows("CREATE ({n: 1})-[:R]->({n: 2, flag: false})")
+    assert g.rows("MATCH (a) WHERE (a)-->() = [] RETURN a.n") == [[2]]
+    for condition in "(a)-->() = true", "false <> (a)-->()", "(a)-->() > 0", "(a)-->() = a.flag", "(a)-->() IS NULL", "(a)-->() IS NOT NULL":
+        with pytest.raises(ReplyError, match="write EXISTS"):
+            g.rows(f"MATCH (a) WHERE {condition} RETURN a")
+
+
 def test_what_was_deleted_reads_as_it_was_just_before(g):
     g.rows("UNWIND range(1, 2000) AS i CREATE (:A {v: i, s: 'old'})-[:R {v: i}]->(:B)")
     rows = g.rows("MATCH (n:A)-[e]->() FOREACH (_ IN CASE WHEN n.v % 2 = 0 THEN [1] END | SET n.s = 'new', n:C, e.v = null) DELETE n "

@@ -10,7 +10,8 @@ import pytest
 
 from cypher import Graph
 from moonlib.cluster import start_cluster
-from moonlib.definitions import all_agree, library
+from moonlib.copies import done
+from moonlib.definitions import all_agree, library, moonctl
 from moonlib.psync import catch_up, follow
 from moonlib.resp import ReplyError, encode
 from moonlib.server import ROOT, start_moon, start_oracle
@@ -170,6 +171,62 @@ def test_libraries_are_managed():
         until(lambda: "it began" in node.log_tail())
 
 
+def test_changing_libraries_needs_the_rights_of_function(node):
+    with node.client() as admin, node.client() as c:
+        for rules in ("+@graph",), ("+@all", "-function"):
+            admin.call("ACL", "SETUSER", "app", "reset", "on", "nopass", "~*", *rules)
+            c.call("AUTH", "app", "any")
+            for words in ("LOAD", "REPLACE", "t", ""), ("DELETE", "t"), ("FLUSH",):
+                assert "NOPERM" in refusal(c, "GRAPH.UDF", *words)
+            assert c.call("GRAPH.QUERY", "g", "RETURN t.echo(1)")[1] == [[1]]
+        admin.call("ACL", "SETUSER", "app", "+function|load", "+function|delete")
+        load(c, "own", "")
+        assert c.call("GRAPH.UDF", "DELETE", "own") == b"OK"
+
+
+def redeploy_lua(c):
+    """Does what a program does that knows only Lua, on a node that has the library `t`."""
+    c.call("FUNCTION", "LOAD", library("t1"))
+    dump = c.call("FUNCTION", "DUMP")
+    assert b"javascript" not in dump and c.call("FUNCTION", "STATS")[3][1] == [b"libraries_count", 1, b"functions_count", 1]
+    assert c.call("FUNCTION", "FLUSH") == b"OK" and c.call("FUNCTION", "LIST") == []
+    assert c.call("FUNCTION", "FLUSH") == c.call("FUNCTION", "RESTORE", dump) == b"OK"
+    c.call("FUNCTION", "LOAD", library("t2"))
+    assert c.call("FUNCTION", "RESTORE", dump, "FLUSH") == b"OK"
+
+
+def names(c):
+    return [[row[1] for row in c.call(command, "LIST")] for command in ("FUNCTION", "GRAPH.UDF")]
+
+
+def test_function_flush_keeps_the_libraries_and_a_full_sync_drops_them(tmp_path):
+    with start_moon(shards=2, folder=str(tmp_path), appendonly="yes", args=PATIENT) as node, node.client() as c:
+        with start_moon(args=PATIENT) as replica, replica.client() as r:
+            load(r, "stale", "")
+            load(c, "t", TOOLS)
+            follow(r, node.port)
+            redeploy_lua(c)
+            catch_up(c, r)
+            assert names(c) == names(r) == [[b"t1"], [b"t"]]
+    with start_moon(folder=str(tmp_path), appendonly="yes") as node, node.client() as c:
+        assert names(c) == [[b"t1"], [b"t"]]
+
+
+def test_backups_and_exports_have_the_libraries(tmp_path):
+    for name in "node", "exported":
+        (tmp_path / name).mkdir()
+    with start_moon(folder=str(tmp_path / "node"), appendonly="yes", args=PATIENT) as node, node.client() as c:
+        load(c, "t", TOOLS)
+        backup = done("backup", "create", tmp_path / "backups", "-p", node.port).splitlines()[-1]
+        assert moonctl(node, "export", "rdb", tmp_path / "exported/dump.rdb").returncode == 0
+    done("backup", "restore", backup, tmp_path / "restored")
+    for folder, appendonly in ("restored", "yes"), ("exported", "no"), (None, "no"):
+        with start_moon(folder=folder and str(tmp_path / folder), appendonly=appendonly, args=PATIENT) as node, node.client() as c:
+            if folder is None:
+                done("restore", backup, "-p", node.port, "--yes")
+            assert Graph(c).value("t.echo(7)") == 7
+
+
 @pytest.mark.parametrize("save", [None, "BGREWRITEAOF", "SAVE"])
 def test_libraries_survive_a_restart(tmp_path, save):
     appendonly = "no" if save == "SAVE" else "yes"
@@ -219,5 +276,8 @@ def test_a_cluster_has_the_libraries_on_every_node():
         assert len(all_agree([first, second, replica])["libraries"]) == 1
         replies = [member.connection.pipeline([("GRAPH.QUERY", "g", "RETURN t.echo(7)")])[0] for member in (first, second)]
         assert {reply[1][0][0] for reply in replies if not isinstance(reply, ReplyError)} == {7}
+        redeploy_lua(first)
+        assert replica.call("FUNCTION", "FLUSH") == b"OK"
+        assert [row[1] for row in all_agree([first, second, replica])["libraries"]] == [b"t"]
         assert replica.call("GRAPH.UDF", "FLUSH") == b"OK"
         assert all_agree([first, second, replica])["libraries"] == []

@@ -74,4 +74,7 @@ def contents(client, databases=16):
     for library in client.call("FUNCTION", "LIST", "WITHCODE"):
         facts = dict(zip(library[::2], library[1::2]))
         found[f"functions/{text(facts[b'library_name'])}"] = text(facts[b"library_code"])
+    scripts, = client.pipeline([("GRAPH.UDF", "LIST", "WITHCODE")])
+    for library in [] if isinstance(scripts, ReplyError) else scripts:  # Redis and the last release have none.
+        found[f"functions/{text(library[1])}"] = "#!javascript\n" + text(library[5])
     return found

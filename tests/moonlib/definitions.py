@@ -32,7 +32,7 @@ def defined(client):
     indexes = sorted(client.call("FT._LIST"))
     return {
         "users": client.call("ACL", "LIST"),
-        "libraries": client.call("FUNCTION", "LIST", "WITHCODE"),
+        "libraries": client.call("FUNCTION", "LIST", "WITHCODE") + answer("GRAPH.UDF", "LIST", "WITHCODE"),
         "indexes": {name: client.call("FT.SYNDUMP", name) for name in indexes},
         "words": [answer("FT.DICTDUMP", name) for name in DICTIONARIES],
         "workspaces": client.call("WS", "LIST"),

@@ -197,6 +197,7 @@ def test_new_types_wait_until_no_member_runs_the_previous_release():
                 assert "previous release" in str(c.pipeline([("MULTI",), words, ("EXEC",)])[2][0])
                 for inside in words, script:
                     assert "previous release" in str(c.pipeline([("TXN", "BEGIN"), inside, ("TXN", "COMMIT")])[1])
+        assert "previous release" in first.error("FUNCTION", "LOAD", "#!javascript name=a order=0 functions=\n")
         assert first.call("DBSIZE") == 0
         for node in others:
             replace(node, None, groups)

@@ -239,6 +239,24 @@ static uint32_t check_subquery(struct checker *k, struct expr *e)
     return types[e->op];
 }
 
+static bool is_pattern(const struct expr *e)
+{
+    return e->kind == EXPR_SUBQUERY && e->query->is_pattern;
+}
+
+/* A pattern is a list here, so `(a)-->() = true` and `(a)-->() IS NULL` would hold for no row, whatever the graph has. */
+static uint32_t check_test(struct checker *k, struct expr *e)
+{
+    check_args(k, e, GV_ANY);
+    for (uint32_t i = 0; i < e->args.count; i++)
+        if (is_pattern(e->args.at[i]) &&
+            (e->kind == EXPR_IS_NULL || (e->args.at[!i]->types & ~GV_BIT(GV_NULL)) != LIST))
+            compiler_fail(
+                k->cc, e->args.at[i]->at,
+                "A pattern is the list of its paths here: to test for one, write EXISTS { … }");
+    return BOOL;
+}
+
 /* A kind has a function of its own, or takes and gives fixed types. */
 static const struct rule {
     uint32_t (*check)(struct checker *k, struct expr *e);
@@ -256,8 +274,8 @@ static const struct rule {
     [EXPR_XOR] = {.takes = BOOL, .gives = BOOL},
     [EXPR_AND] = {.takes = BOOL, .gives = BOOL},
     [EXPR_NOT] = {.takes = BOOL, .gives = BOOL},
-    [EXPR_IS_NULL] = {.takes = GV_ANY, .gives = BOOL},
-    [EXPR_COMPARE] = {.takes = GV_ANY, .gives = BOOL},
+    [EXPR_IS_NULL] = {.check = check_test},
+    [EXPR_COMPARE] = {.check = check_test},
     [EXPR_OPERATE] = {.check = check_operator},
     [EXPR_NEGATE] = {.takes = SCALABLE, .gives = SCALABLE},
     [EXPR_PREVIOUS] = {.check = check_previous},

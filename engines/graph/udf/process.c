@@ -42,6 +42,12 @@ static bool wait_step(struct gctx *c, int fd, short events)
 static int spawn(struct udf_process *p, int input, int output)
 {
     char limit[24], name[] = "moon", flag[] = GUDF_ENGINE_FLAG, zone[] = "TZ=UTC";
+    char *variables[] = {zone, NULL, NULL};
+#ifdef __SANITIZE_ADDRESS__
+    /* ASan would keep 256 MB of freed memory, which the process's limit would count. */
+    char options[] = "ASAN_OPTIONS=quarantine_size_mb=1";
+    variables[1] = options;
+#endif
     posix_spawn_file_actions_t files;
     (void)snprintf(limit, sizeof limit, "%" PRId64, p->memory_limit);
     (void)posix_spawn_file_actions_init(&files);
@@ -49,7 +55,7 @@ static int spawn(struct udf_process *p, int input, int output)
     (void)posix_spawn_file_actions_adddup2(&files, output, STDOUT_FILENO);
     (void)posix_spawn_file_actions_addclosefrom_np(&files, STDERR_FILENO + 1);
     int error = posix_spawn(&p->pid, "/proc/self/exe", &files, NULL,
-                            (char *[]){name, flag, limit, NULL}, (char *[]){zone, NULL});
+                            (char *[]){name, flag, limit, NULL}, variables);
     (void)posix_spawn_file_actions_destroy(&files);
     return error;
 }

@@ -15,6 +15,8 @@
 #include "shard/exec/engines.h"
 #include "shard/exec/replay.h"
 #include "shard/rdb/rdb.h"
+#include "shard/resp/fields.h"
+#include "shard/script/library.h"
 
 /* This file tells the next startup that keys in databases from STAGING_FIRST_DB on are left over
  * from a full sync, and are not user data from a run with more databases. */
@@ -198,16 +200,31 @@ static enum rc flush(struct worker *w, uint32_t from, uint32_t to)
     return rc;
 }
 
+/* FUNCTION FLUSH keeps the libraries of JavaScript, so they are deleted by name. */
+static enum rc drop_libraries(struct worker *w)
+{
+    struct buf names = {.tag = MEM_NODE};
+    enum rc rc = RC_OK;
+    libraries_names(true, &names);
+    for (struct bytes rest = buf_bytes(&names); rc == RC_OK && rest.len > 0;) {
+        const struct bytes words[] = {BYTES_LIT("FUNCTION"), BYTES_LIT("DELETE"),
+                                      fields_cut(&rest, ' ')};
+        rc = apply_words(w, 0, words, COUNT_OF(words));
+    }
+    buf_free(&names);
+    const struct bytes words[] = {BYTES_LIT("FUNCTION"), BYTES_LIT("FLUSH")};
+    return rc != RC_OK ? rc : apply_words(w, 0, words, COUNT_OF(words));
+}
+
 enum rc staging_drop_old(struct worker *w)
 {
     assert(node.load.syncs && w->cross.in_tx);
-    const struct bytes functions[] = {BYTES_LIT("FUNCTION"), BYTES_LIT("FLUSH")};
     for (uint32_t i = 0; i < node.shards; i++) {
         struct slab *own = slab_use(w->cross.shard[i]->slab);
         engines_clear(w->cross.shard[i]);
         (void)slab_use(own);
     }
-    enum rc rc = apply_words(w, 0, functions, COUNT_OF(functions));
+    enum rc rc = drop_libraries(w);
     return rc != RC_OK || is_in_place() ? rc : flush(w, 0, STAGING_FIRST_DB);
 }
 
