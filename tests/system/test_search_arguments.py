@@ -149,6 +149,13 @@ def test_texts_are_equal_only_if_their_bytes_are(c):
         assert len(column(c, "FILTER " + test)) == count, test
 
 
+def test_amounts_are_equal_whatever_zeros_end_their_fractions(c):
+    c.call("FT.CREATE", "i", "FILTER", "@paid==@due", "SCHEMA", "paid", "NUMERIC", "due", "NUMERIC")
+    pairs = [("5.0", "5"), ("-1.50", "-1.5"), ("0.00", "0"), ("100.0", "100"), ("100", "1"), ("10.0", "1"), ("1.05", "1.5"), ("07.0", "07")]
+    c.pipeline([("HSET", i, "paid", paid, "due", due) for i, (paid, due) in enumerate(pairs)])
+    assert sorted(found(c, "*")) == [0, 1, 2, 3]
+
+
 def test_control_characters_and_idle_backslashes_separate_words(c):
     make(c, "TEXT", "red moon", r"red\moon", "moon")
     assert (found(c, "red\x01moon"), found(c, r"red\moon")) == ([0], [0, 1])

@@ -272,6 +272,23 @@ static bool is_null_literal(const struct expr *e)
     return e->kind == EXPR_VALUE && value_is_null(&e->value);
 }
 
+/* If the text is a decimal number without leading zeros, this cuts the zeros off its fraction. */
+static struct bytes trim_fraction(struct bytes text)
+{
+    size_t first = text.len > 0 && text.data[0] == '-', point = 0;
+    for (size_t i = first; i < text.len; i++) {
+        if (text.data[i] == '.' && point == 0 && i > first)
+            point = i;
+        else if (text.data[i] < '0' || text.data[i] > '9')
+            return text;
+    }
+    if (point == 0 || point + 1 == text.len || (text.data[first] == '0' && point > first + 1))
+        return text;
+    while (text.data[text.len - 1] == '0')
+        text.len--;
+    return bytes_view(text.data, text.len == point + 1 ? point : text.len);
+}
+
 /* A missing value has no order, and neither has NaN or a word beside a number. Such values only differ, and a missing one does
  * not even differ from a number. `== NULL` and `!= NULL` ask whether a value is missing. */
 static bool compare(const struct expr *e, const struct value *a, const struct value *b)
@@ -283,9 +300,10 @@ static bool compare(const struct expr *e, const struct value *a, const struct va
         return op == (value_is_null(a) && value_is_null(b) ? OP_EQUAL : OP_DIFFERS);
     if (value_is_null(a) || value_is_null(b))
         return op == OP_DIFFERS && !has_number && a->kind != b->kind;
-    /* As numbers, "007" would equal "7", and so would ids that differ in their 17th digit. */
+    /* As numbers, "007" would equal "7", and so would ids that differ in their 17th digit. But
+     * fields of a hash are texts here even if they hold amounts, so "5.0" does equal "5". */
     if (a->kind == VALUE_TEXT && b->kind == VALUE_TEXT && (op == OP_EQUAL || op == OP_DIFFERS))
-        return bytes_equal(a->text, b->text) == (op == OP_EQUAL);
+        return bytes_equal(trim_fraction(a->text), trim_fraction(b->text)) == (op == OP_EQUAL);
     bool are_numbers = value_as_number(a, &x) && value_as_number(b, &y);
     if (are_numbers ? isnan(x) || isnan(y) : has_number) return op == OP_DIFFERS;
     int order = are_numbers ? (x > y) - (x < y) : value_compare(a, b);
