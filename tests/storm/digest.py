@@ -5,7 +5,7 @@ from moonlib.contents import READS, contents
 from moonlib.resp import ReplyError
 from moonlib.together import until
 
-QUERIES = ("*", "red", "@tag:{red}", "@number:[1 5]", "-frog")
+QUERIES = ("*", "red", "@tag:{red}", "@number:[1 5]", "-frog", '"red fox"', "(re* fox|frog)=>{$slop: 1; $inorder: true}")
 KEYS_WITH_HISTORY = [f"{kind}:{number}{tag}" for kind in "slzxh" for number in (1, 2) for tag in ("{a}", "{b}")]
 SHORT_TIMES_SECONDS = 0.15  # The short times to live and leases of grammar.py are over by then.
 

@@ -21,6 +21,7 @@ SCHEMA = ("SCHEMA", "text", "TEXT", "tag", "TAG", "number", "NUMERIC", "SORTABLE
           "vector", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 4, "DISTANCE_METRIC", "L2")
 JSON_SCHEMA = ("SCHEMA", "$.text", "AS", "text", "TEXT", "$.tag", "AS", "tag", "TAG", "$..number", "AS", "number", "NUMERIC", "SORTABLE",
                "$.vector", "AS", *SCHEMA[8:])
+MARKS = ("HIGHLIGHT", "FIELDS", 1, "text", "HIGHLIGHT", "TAGS", "[", "]", "SUMMARIZE")
 KNN = "*=>[KNN 3 @vector $v]"
 READS = ("MATCH (a) RETURN count(a)", "MATCH (a)-[*1..2]->(b) RETURN a.name, b.name LIMIT 5")
 WRITES = ("CREATE (:Person {name: 'a', age: 1})-[:KNOWS]->(:City {name: 'b'})", "MERGE (a:Person {name: 'c'}) SET a.age = rand()",
@@ -62,6 +63,10 @@ def leased(d):
 
 def heard(d, command, otherwise):
     return d.heard.get(command, (None, otherwise))[1]
+
+
+def narrowing(d):
+    return [*d.one((), (), ("SLOP", d.one(-1, 0, 2))), *d.one((), (), ("INORDER",)), *d.one((), (), ("INFIELDS", 1, "text"))]
 
 
 def cursor(d):
@@ -121,10 +126,10 @@ RECIPES = {
     "temporal.history": lambda d: [d.key(d.one(*"slzh")), "COUNT", 5],
     "ft.create": lambda d: ["second", "ON", "JSON", "PREFIX", 1, "j:", *JSON_SCHEMA] if d.chance(0.3) else [
         d.one("hashes", "second"), "PREFIX", 1, d.one("h:", "h:1"), *d.one((), ("TEMPORAL", "RETAIN", HOUR_MS)),
-        *d.one((), ("LANGUAGE_FIELD", "f"), ("TEMPORARY", 86400)), *SCHEMA],
+        *d.one((), ("LANGUAGE_FIELD", "f"), ("TEMPORARY", 86400), ("FILTER", "@number!='3.0'")), *SCHEMA],
     "ft.alter": lambda d: [index(d), "SCHEMA", "ADD", d.one("f", "other"), d.one("TEXT", "TAG")],
-    "ft.search": lambda d: [index(d), *d.one([d.word("search query")], [KNN, *near(d), "DIALECT", 2], ["*", "SORTBY", "number"])],
-    "ft.aggregate": lambda d: [index(d), d.word("search query"), "GROUPBY", 1, "@tag", "REDUCE",
+    "ft.search": lambda d: [index(d), *d.one([d.word("search query"), *narrowing(d), *d.one((), MARKS)], [KNN, *near(d), "DIALECT", 2], ["*", "SORTBY", "number"])],
+    "ft.aggregate": lambda d: [index(d), d.word("search query"), *narrowing(d), "GROUPBY", 1, "@tag", "REDUCE",
                                *d.one(("SUM", 1, "@number"), ("COLLECT", 3, "FIELDS", 1, "@number")),
                                *d.one((), ("WITHCURSOR", "COUNT", 1, "MAXIDLE", 200))],
     "ft.cursor": cursor, "ft.profile": lambda d: [index(d), d.one("SEARCH", "AGGREGATE"), "QUERY", d.word("search query")],
