@@ -11,6 +11,7 @@
 #include "engines/search/version.h"
 #include "engines/workspace/workspace.h"
 #include "shard/base/limits.h"
+#include "shard/base/log.h"
 #include "shard/base/planted.h"
 #include "shard/base/stat.h"
 #include "shard/db/cold.h"
@@ -406,12 +407,35 @@ static bool work_on(struct engine_state *e, struct index *ix, uint64_t until, ui
     return more;
 }
 
+/* Each new text takes a new document number, and those have 32 bits. So an index is built again when
+ * half of them are spent. It first waits a while for a moment in which no query reads it. */
+static bool is_worn(const struct index *ix)
+{
+    int64_t spent = ix->docs.end - ix->docs.count, most = search_settings.max_spent_numbers;
+    if (likely(spent < most) || ix->dropped || ix->scans) return false;
+    return ix->readings == NULL || spent >= most + most / 2;
+}
+
+static COLD void renumber(struct engine_state *e, const struct index *ix)
+{
+    struct bytes name = scope_strip(ix->def->name);
+    struct index **link = &e->indexes;
+    log_notice("search",
+               "index %.*s{index}: shard %u{shard} builds it again, to free its document numbers",
+               (int)name.len, (const char *)name.data, engine_shard(e->host)->index);
+    while (*link != ix)
+        link = &(*link)->next;
+    catalog_restart(e, link);
+}
+
 static bool work(struct engine_state *e, uint32_t budget_us)
 {
     uint64_t until = slice_until(budget_us);
     bool has_time = true;
     engine_listen(e->host, e->indexes != NULL); /* after a start: nothing was told before */
     if (e->loads) segments_notice(e, false);
+    for (const struct index *ix = e->busy; ix != NULL; ix = ix->next_busy)
+        if (is_worn(ix)) renumber(e, ix);
     graphs_work(e);
     for (struct index **link = &e->busy; *link != NULL;) {
         struct index *ix = *link;

@@ -16,7 +16,8 @@ struct search_settings {
     _Atomic uint32_t default_scorer;                           /* An enum text_scoring. */
     _Atomic int64_t max_search_results, max_aggregate_results; /* -1: no limit */
     _Atomic int64_t min_prefix;
-    _Atomic int64_t max_expansions; /* kept for clients that raise it; patterns have no limit */
+    _Atomic int64_t max_expansions;    /* kept for clients that raise it; patterns have no limit */
+    _Atomic int64_t max_spent_numbers; /* A shard rebuilds an index that has used up so many. */
     bool unstable_features; /* Clients set it before they use COLLECT, which always works here. */
     bool flush_drops;       /* fixed at the start, so that all shards decide alike */
     bool saves_words;

@@ -25,6 +25,7 @@ static const struct directive rows[] = {
     SETTING("search-max-aggregate-results", max_aggregate_results, "-1", -1, INT64_MAX),
     SETTING("search-min-prefix", min_prefix, "1", 1, INT32_MAX),
     SETTING("search-max-prefix-expansions", max_expansions, "-1", -1, INT64_MAX),
+    SETTING("search-rebuild-after-changes", max_spent_numbers, "2147483648", 1000, 2147483648),
     BOOL("search-enable-unstable-features", search_settings.unstable_features, "no", LIVE),
     BOOL("search-save-words", search_settings.saves_words, "yes", LIVE),
     BOOL("search-flush-drops-indexes", search_settings.flush_drops, "yes", START),

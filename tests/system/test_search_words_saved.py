@@ -256,6 +256,23 @@ def test_writes_while_the_words_are_saved_and_loaded(tmp_path):
         assert_as_if_built(c)
 
 
+def test_an_index_is_built_again_before_its_document_numbers_run_out(tmp_path):
+    definition = (*SPREAD, "v", "VECTOR", "HNSW", 6, "TYPE", "FLOAT32", "DIM", 4, "DISTANCE_METRIC", "L2")
+    with start(tmp_path, args=["--search-rebuild-after-changes", 1000]) as node, node.client() as c:
+        c.call("FT.CREATE", "i", *definition)
+        c.call("FT.SYNUPDATE", "i", "s", "zebra", "own7")
+        fill(c, 200)
+        c.pipeline([("HSET", f"d{i}", "v", vector(i)) for i in range(200)])
+        for turn in range(35):
+            c.pipeline([("HSET", "d0", "t", f"turn{turn} w{i}") for i in range(100)])
+            assert c.call("FT.SEARCH", "i", f"turn{turn}", "NOCONTENT") == [1, b"d0"]
+            assert c.call("FT.SEARCH", "i", "*=>[KNN 200 @v $q]", "LIMIT", 0, 0, "PARAMS", 2, "q", vector(turn)) == [200]
+        until(lambda: pairs_of(c.call("FT.INFO", "i"))["max_doc_id"] < 1200)
+        assert c.call("FT.SEARCH", "i", "zebra", "NOCONTENT") == [1, b"d7"]
+        assert_as_if_built(c, definition)
+    assert "to free its document numbers" in log_of(tmp_path)
+
+
 def test_a_full_sync_of_replicaof(saved, folder):
     with start(folder) as node, node.client() as c:
         for shards in (2, 3):
