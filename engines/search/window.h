@@ -17,6 +17,24 @@ struct doc_window {
     const uint64_t
         *among; /* bits of those that matter; a part may leave out the others; NULL: all */
     const uint64_t *scored; /* Likewise, those whose scores matter. The others may score too low. */
+    struct verdicts *verdicts; /* Only a phrase uses them. They may be NULL. */
+};
+
+static inline bool window_is_empty(const struct doc_window *w)
+{
+    uint64_t any = 0;
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+        any |= w->bits[i];
+    return any == 0;
+}
+
+/* What a phrase has found out about the documents of a window, so that it can stop and go on later.
+ * A verdict lasts, because a document whose text changes gets a new number. */
+struct verdicts {
+    uint64_t until; /* The phrase may stop at that time. 0 means never. */
+    bool is_unfinished, is_too_costly;
+    uint32_t base;
+    uint64_t judged[WINDOW_WORDS], fitting[WINDOW_WORDS];
 };
 
 /* Takes the runs of words that a part has matched. A place is the number of a TEXT field times 2^32,

@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from moonlib.resp import ReplyError
 from moonlib.server import start_moon
 
 WORDS = ["red", "reed", "rest", "blue", "blur", "green"]
@@ -110,3 +111,32 @@ def test_a_window_with_many_positions_is_judged_whole_over_several_slices(c):
     last = [i for i, words in enumerate(texts) if i % 2 and words[-3] == "red" != words[-2]]
     assert found(c, "red w* blue", "SLOP 0 INORDER") == last != []
     assert found(c, "((w* w*)=>{$slop: 0; $inorder: true} | green) blue", "SLOP 0") == [i for i, words in enumerate(texts) if i % 2 and words[-2] != "red"]
+
+
+def test_long_documents_among_short_ones_are_compared_a_few_at_a_time(c):
+    texts = ["red blue " * (6000 if i % 50 > 46 else 1) + ("rest green" if i % 3 else "green") for i in range(200)]
+    fill(c, *texts)
+    assert found(c, "(red|reed) bl* green", "SLOP 0 INORDER") == list(range(0, 200, 3))
+
+
+def test_a_document_with_too_many_positions_is_refused(c):
+    fill(c, "red blue " * 5000)
+    assert found(c, "(red|blue) " * 25, "SLOP 0 INORDER") == [0]
+    for query in ("(red|blue) " * 26, f"-({'(red|blue) ' * 300})"):
+        with pytest.raises(ReplyError, match="too many positions"):
+            found(c, query, "SLOP 0 INORDER")
+
+
+def test_a_phrase_over_long_documents_stops_and_goes_on(c):
+    fill(c, *["red blue " * 3000 + ("green" if i % 3 == 0 else "rest green") for i in range(60)])
+    phrase, thirds = '"' + "red blue " * 10 + 'green"', list(range(0, 60, 3))
+    assert found(c, phrase) == found(c, f"{phrase} | ({phrase} rest)") == found(c, f"{phrase} (gr* | blur)", "SLOP 9") == thirds
+    assert found(c, f"-{phrase}") == [i for i in range(60) if i % 3]
+    scores = c.call("FT.SEARCH", "i", phrase, "NOCONTENT", "WITHSCORES", "SCORER", "TFIDF", "LIMIT", 0, 60)[2::2]
+    assert len(set(scores)) == 1 and float(scores[0]) > 0
+
+
+def test_a_phrase_with_too_many_positions_is_refused(c):
+    fill(c, "red " * 30000)
+    with pytest.raises(ReplyError, match="too many positions"):
+        found(c, '"' + "red " * 400 + '"')

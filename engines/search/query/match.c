@@ -56,15 +56,17 @@ struct match {
     struct text_scorer scorer;
     struct bytes *word_counts;
     bool has_scores;
-    bool too_costly; /* a comparison of shapes was given up, or a path */
-    bool path_too_costly;
+    bool too_costly; /* a comparison of shapes was given up, or a path, or one of positions */
+    bool path_too_costly, places_too_costly;
     bool may_await; /* A path may leave out offloaded documents, for its window is judged again. */
     uint32_t awaited; /* So many were left out. */
     struct path_memo *memos;
     bool may_pause,
         is_resumed; /* Comparing positions may leave documents out likewise, and go on later. */
     uint64_t compares_until;
-    bool is_plain; /* the score of a document is that of its words */
+    bool has_stopped;       /* Comparing has paused in this evaluation of the window. */
+    struct verdicts *spare; /* The next phrase that stops keeps them. */
+    bool is_plain;          /* the score of a document is that of its words */
     enum stage stage;
     uint32_t began, judged; /* The index's stamps at the start, and for the current window. */
     /* The index's next document number when the KNN's first filter was begun, and when the parts last caught up. */
@@ -289,32 +291,31 @@ static void look_all(const struct match *m, struct doc_window *w)
     if (live != NULL) memcpy(w->bits, live, sizeof w->bits);
 }
 
-static bool is_empty(const struct doc_window *w)
+/* Evaluates a word, or compares the positions of the terms of an AND. Either may pause. */
+static void look_near(struct match *m, struct node *n, struct doc_window *w)
 {
-    uint64_t any = 0;
-    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
-        any |= w->bits[i];
-    return any == 0;
-}
-
-static void look_near(struct match *m, const struct node *n, struct doc_window *w)
-{
-    if (m->may_pause && m->awaited > 0) return; /* The kids' bits are not final. */
+    bool is_word = n->kind == NODE_WORD; /* An AND needs final bits from its kids. */
+    if (m->too_costly || (m->may_pause && (is_word ? m->has_stopped : m->awaited > 0))) return;
     if (m->may_pause && m->compares_until == 0) m->compares_until = slice_until(COMPARING_US);
-    if (!proximity_narrow(n, w, m->may_pause ? m->compares_until : 0)) m->awaited = 1;
+    uint64_t until = m->may_pause ? m->compares_until : 0;
+    enum narrowed result =
+        is_word ? proximity_look(n, w, until, &m->spare, &m->arena) : proximity_narrow(n, w, until);
+    m->has_stopped |= result == NARROWED_PARTLY;
+    m->awaited += result == NARROWED_PARTLY;
+    if (result == NARROWED_TOO_COSTLY) m->too_costly = m->places_too_costly = true;
 }
 
-static void look_and(struct match *m, const struct node *n, struct doc_window *w)
+static void look_and(struct match *m, struct node *n, struct doc_window *w)
 {
     eval(m, n->kids, w);
-    for (struct node *kid = n->kids->next; kid != NULL && !is_empty(w); kid = kid->next) {
+    for (struct node *kid = n->kids->next; kid != NULL && !window_is_empty(w); kid = kid->next) {
         struct doc_window one = {
             .base = w->base, .scores = w->scores, .among = w->bits, .scored = w->scored};
         eval(m, kid, &one);
         for (uint32_t i = 0; i < WINDOW_WORDS; i++)
             w->bits[i] &= one.bits[i];
     }
-    if (unlikely(n->proximity != NULL) && !is_empty(w)) look_near(m, n, w);
+    if (unlikely(n->proximity != NULL) && !window_is_empty(w)) look_near(m, n, w);
     if (unlikely(n->matches != NULL)) memcpy(n->matches, w->bits, sizeof w->bits);
 }
 
@@ -446,6 +447,8 @@ static void eval_node(struct match *m, struct node *n, struct doc_window *w)
         look_all(m, w);
         return;
     case NODE_WORD:
+        look_near(m, n, w);
+        return;
     case NODE_TAG:
     case NODE_RANGE:
     case NODE_PLACE:
@@ -545,7 +548,7 @@ HOT_INLINE void judge_window(struct match *m, struct doc_window *w, double *scor
     eval(m, m->q->root, w);
     docs_keep_alive(&m->ix->docs, w->base, now_ms, w->bits);
     if (filters_keys(m->q)) filter_keys(m, w);
-    if (m->sparse != NULL && !is_empty(w)) {
+    if (m->sparse != NULL && !window_is_empty(w)) {
         struct doc_window shares = {.base = w->base, .scores = scores, .among = w->bits};
         sparse_look(m->sparse, m->q->knn.blob, bar, &shares);
         for (uint32_t i = 0; i < WINDOW_WORDS; i++)
@@ -574,7 +577,7 @@ static void judge_wanted(struct match *m, struct doc_window *w, int64_t now_ms)
 {
     struct doc_window wanted;
     bool prunes = find_wanted(m, wanted.bits), leaves_out = prunes && m->is_uncounted;
-    if (leaves_out && is_empty(&wanted)) return;
+    if (leaves_out && window_is_empty(&wanted)) return;
     w->scored = prunes && !leaves_out ? wanted.bits : NULL;
     w->among = leaves_out ? wanted.bits : NULL;
     judge_window(m, w, m->reading.scores, m->skip_score, now_ms);
@@ -595,6 +598,7 @@ static bool find_in_window(struct match *m, int64_t now_ms)
     m->may_pause = true;
     m->awaited = 0;
     m->compares_until = 0;
+    m->has_stopped = false;
     if (!m->is_resumed) m->judged = m->nears == NULL ? m->ix->stamp : m->began;
     judge_wanted(m, &w, now_ms);
     m->may_await = m->may_pause = false;
@@ -1155,6 +1159,7 @@ bool match_is_late(const struct match *m)
 const char *match_why_late(const struct match *m)
 {
     if (m->is_over_budget) return ERR_BUDGET;
+    if (m->places_too_costly) return ERR_TOO_MANY_PLACES;
     if (m->path_too_costly) return JSON_PATH_TOO_COSTLY;
     return !m->too_costly
                ? ERR_LATE

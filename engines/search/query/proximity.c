@@ -7,6 +7,9 @@
 #define NO_SPAN UINT32_MAX
 #define SORTED_BY_INSERTION 48
 #define CHEAP_SPANS 1024u /* After a step with fewer, the next takes twice as many documents. */
+#define STEP_SPANS 32768u /* A step over several documents is given up at so many. */
+#define DOC_SPANS 250000u /* One document is compared without a pause, so it may not have more. */
+#define FIRST_STEP_DOCS 64u
 #define TOO_FAR (INT64_MAX / 2)
 
 /* True if each match of the node has words at known positions. */
@@ -240,6 +243,7 @@ static bool fits_in_any_order(struct term_spans *terms, uint32_t count, int32_t 
 struct comparing {
     struct spans spans;
     uint32_t term;
+    uint32_t room;       /* The step may take so many more spans. */
     struct buf all, own; /* The spans of all documents, and those of one. */
     struct term_spans *terms;
     uint64_t open[WINDOW_WORDS]; /* The documents that need a verdict. */
@@ -249,6 +253,11 @@ struct comparing {
 static void add_span(struct spans *spans, uint32_t doc, uint64_t place, uint32_t words)
 {
     struct comparing *c = container_of(spans, struct comparing, spans);
+    if (unlikely(c->room == 0)) {
+        spans->to = spans->from;
+        return;
+    }
+    c->room--;
     struct span s = {
         .place = place, .words = words, .term = c->term, .before = c->last[doc % WINDOW_DOCS]};
     c->last[doc % WINDOW_DOCS] = (uint32_t)(c->all.len / sizeof s);
@@ -291,19 +300,26 @@ static bool fits(struct comparing *c, const struct node *n, uint32_t count, uint
                        : fits_in_any_order(c->terms, count, n->slop);
 }
 
-/* Judges the documents of c->open[from, to). */
-static void narrow_some(struct comparing *c, const struct node *n, const struct proximity *p,
-                        struct doc_window *w, uint32_t from, uint32_t to)
+/* Returns the first document from `at` on that needs a verdict, or WINDOW_DOCS. */
+static uint32_t next_open(const struct comparing *c, uint32_t at)
 {
-    c->spans = (struct spans){w->base + from * 64, w->base + to * 64, c->open, add_span};
+    for (; at < WINDOW_DOCS; at = (at / 64 + 1) * 64) {
+        uint64_t left = c->open[at / 64] >> at % 64;
+        if (left != 0) return at + (uint32_t)__builtin_ctzll(left);
+    }
+    return WINDOW_DOCS;
+}
+
+/* Collects the spans of the open documents in [from, to). Returns false if they are too many. */
+static bool collect(struct comparing *c, const struct proximity *p, uint32_t from, uint32_t to)
+{
+    c->spans = (struct spans){from, to, c->open, add_span};
+    c->room = to - from > 1 ? STEP_SPANS : DOC_SPANS;
     c->all.len = 0;
-    memset(c->last + (size_t)from * 64, 0xff, (size_t)(to - from) * 64 * sizeof *c->last);
-    for (c->term = 0; c->term < p->count; c->term++)
+    memset(c->last + from % WINDOW_DOCS, 0xff, (to - from) * sizeof *c->last);
+    for (c->term = 0; c->term < p->count && c->spans.to == to; c->term++)
         report_spans(p->terms[c->term], &c->spans);
-    for (uint32_t i = from; i < to; i++)
-        for (uint64_t left = c->open[i]; left != 0; left &= left - 1)
-            if (!fits(c, n, p->count, c->last[i * 64 + (uint32_t)__builtin_ctzll(left)]))
-                w->bits[i] &= ~(left & -left);
+    return c->spans.to == to;
 }
 
 static void recall_verdicts(struct comparing *c, struct proximity *p, struct doc_window *w)
@@ -316,43 +332,75 @@ static void recall_verdicts(struct comparing *c, struct proximity *p, struct doc
     }
 }
 
-static bool narrow_by(struct comparing *c, const struct node *n, struct proximity *p,
-                      struct doc_window *w, uint64_t until)
+static void keep_verdicts(const struct comparing *c, struct proximity *p,
+                          const struct doc_window *w, uint32_t end)
+{
+    for (uint32_t i = 0; i * 64 < end; i++) {
+        uint64_t judged = c->open[i];
+        if (end - i * 64 < 64) judged &= (UINT64_C(1) << end % 64) - 1;
+        p->judged[i] |= judged;
+        p->fitting[i] = (p->fitting[i] & ~judged) | (w->bits[i] & judged);
+    }
+}
+
+static enum narrowed narrow_by(struct comparing *c, const struct node *n, struct proximity *p,
+                               struct doc_window *w, uint64_t until)
 {
     memcpy(c->open, w->bits, sizeof c->open);
     if (until != 0) recall_verdicts(c, p, w);
-    for (uint32_t from = 0, step = 1; from < WINDOW_WORDS;) {
-        if (c->open[from] == 0) {
-            from++;
+    uint32_t at = next_open(c, 0), step = FIRST_STEP_DOCS;
+    while (at < WINDOW_DOCS) {
+        uint32_t to = at + step < WINDOW_DOCS ? at + step : WINDOW_DOCS;
+        if (!collect(c, p, w->base + at, w->base + to)) {
+            if (to - at == 1) return NARROWED_TOO_COSTLY;
+            step = (to - at + 7) / 8;
             continue;
         }
-        uint32_t to = from + step < WINDOW_WORDS ? from + step : WINDOW_WORDS;
-        narrow_some(c, n, p, w, from, to);
-        for (uint32_t i = from; until != 0 && i < to; i++) {
-            p->judged[i] |= c->open[i];
-            p->fitting[i] = (p->fitting[i] & ~c->open[i]) | (w->bits[i] & c->open[i]);
-        }
-        if (until != 0 && to < WINDOW_WORDS && slice_over(until)) return false;
-        step = c->all.len < CHEAP_SPANS * sizeof(struct span) ? 2 * step : (step + 1) / 2;
-        from = to;
+        for (; at < to; at = next_open(c, at + 1))
+            if (!fits(c, n, p->count, c->last[at])) w->bits[at / 64] &= ~(UINT64_C(1) << at % 64);
+        if (until != 0 && slice_over(until)) break;
+        size_t spans = c->all.len / sizeof(struct span);
+        if (spans < CHEAP_SPANS)
+            step = step < WINDOW_DOCS ? 2 * step : step;
+        else if (step > FIRST_STEP_DOCS)
+            step /= 2;
     }
-    return true;
+    if (until != 0) keep_verdicts(c, p, w, at);
+    return at < WINDOW_DOCS ? NARROWED_PARTLY : NARROWED;
 }
 
-bool proximity_narrow(const struct node *n, struct doc_window *w, uint64_t until)
+enum narrowed proximity_narrow(const struct node *n, struct doc_window *w, uint64_t until)
 {
     struct comparing *c = mem_alloc(MEM_EXEC, sizeof *c);
-    bool is_done = true;
+    enum narrowed result = NARROWED;
     c->all = c->own = (struct buf){.tag = MEM_EXEC};
     for (uint32_t i = 0; w->among != NULL && i < WINDOW_WORDS; i++)
         w->bits[i] &= w->among[i];
-    for (struct proximity *p = n->proximity; p != NULL && is_done; p = p->next) {
+    for (struct proximity *p = n->proximity; p != NULL && result == NARROWED; p = p->next) {
         c->terms = mem_alloc(MEM_EXEC, p->count * sizeof *c->terms);
-        is_done = narrow_by(c, n, p, w, until);
+        result = narrow_by(c, n, p, w, until);
         mem_free(MEM_EXEC, c->terms, p->count * sizeof *c->terms);
     }
     buf_free(&c->all);
     buf_free(&c->own);
     mem_free(MEM_EXEC, c, sizeof *c);
-    return is_done;
+    return result;
+}
+
+enum narrowed proximity_look(struct node *n, struct doc_window *w, uint64_t until,
+                             struct verdicts **spare, struct arena *arena)
+{
+    if (*spare == NULL) {
+        *spare = arena_alloc(arena, sizeof **spare);
+        **spare = (struct verdicts){.base = NO_DOC};
+    }
+    struct verdicts *v = w->verdicts = n->verdicts != NULL ? n->verdicts : *spare;
+    v->until = until;
+    v->is_unfinished = false;
+    n->part->ops->look(n->part, w);
+    w->verdicts = NULL;
+    if (likely(!v->is_unfinished)) return NARROWED;
+    if (v == *spare) *spare = NULL;
+    n->verdicts = v;
+    return v->is_too_costly ? NARROWED_TOO_COSTLY : NARROWED_PARTLY;
 }

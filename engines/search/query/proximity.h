@@ -12,9 +12,19 @@
 void proximity_arrange(struct node *root, const struct find *f, struct arena *arena);
 /* Sets n->proximity for an AND with `has_slop` whose kids are open, if it has terms to compare. */
 void proximity_open(struct node *n, struct arena *arena);
+
+enum narrowed { NARROWED, NARROWED_PARTLY, NARROWED_TOO_COSTLY };
+#define ERR_TOO_MANY_PLACES                                                                        \
+    "The query compares too many positions of words in one document: use fewer or narrower terms " \
+    "in its phrases and with SLOP or INORDER"
+
 /* Clears the bits of the documents in which the terms are too far apart, or out of order. With
- * `until` it remembers its verdicts on the window, and may stop at that time. It then returns false,
- * and the window must be evaluated again. With 0 it does neither. */
-MUST_CHECK bool proximity_narrow(const struct node *n, struct doc_window *w, uint64_t until);
+ * `until` it remembers its verdicts on the window, and may stop at that time. It has then narrowed
+ * partly, and the window must be evaluated again. With 0 it does neither. */
+MUST_CHECK enum narrowed proximity_narrow(const struct node *n, struct doc_window *w,
+                                          uint64_t until);
+/* Evaluates a word, which may be a phrase that stops likewise. It then keeps *spare for its verdicts. */
+MUST_CHECK enum narrowed proximity_look(struct node *n, struct doc_window *w, uint64_t until,
+                                        struct verdicts **spare, struct arena *arena);
 
 #endif

@@ -65,7 +65,8 @@ struct node {
     double *scores, *most;
     uint64_t missing_bit;
     struct proximity
-        *proximity;    /* The terms of an AND whose positions are compared (proximity.h). */
+        *proximity;            /* The terms of an AND whose positions are compared (proximity.h). */
+    struct verdicts *verdicts; /* A phrase has them once it has stopped in a window. */
     uint64_t *matches; /* If it is not NULL, an AND keeps here the bits of its last window. */
     struct node_figures *figures; /* figures.h; NULL unless the query is watched */
 };

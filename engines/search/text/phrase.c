@@ -2,6 +2,11 @@
 #include <stdlib.h>
 
 #include "engines/search/text/spans.h"
+#include "shard/base/clock.h"
+
+#define STEP_PLACES 20000u /* The clock is read after so many. */
+#define DOC_PLACES                                                                                 \
+    10000000u /* One document is compared without a pause, so it may not have more. */
 
 /* A leg that goes from document to document. */
 struct reader {
@@ -29,6 +34,8 @@ struct phrase {
     int32_t slop;
     bool in_order;
     uint32_t count;
+    uint64_t places; /* The last document has had so many. */
+    bool may_refuse; /* The caller of the last look() can report an error. */
     struct slot slots[];
 };
 
@@ -134,9 +141,11 @@ static bool fits_in_any_order(struct phrase *p)
 
 static bool fits(struct phrase *p, uint32_t doc)
 {
+    p->places = 0;
     if (p->text->no_offsets || (p->slop < 0 && !p->in_order)) return true;
     for (uint32_t k = 0; k < p->count; k++) {
         if (!slot_read(&p->slots[k], doc)) return false;
+        if ((p->places += p->slots[k].places_count) > DOC_PLACES && p->may_refuse) return false;
     }
     return p->in_order ? fits_in_order(p) : fits_in_any_order(p);
 }
@@ -167,6 +176,76 @@ static double score(struct phrase *p, uint32_t doc)
 
 /* ---- windows */
 
+static void rewind_readers(struct phrase *p)
+{
+    for (struct slot *s = p->slots; s < p->slots + p->count; s++)
+        for (struct reader *r = s->readers; r < s->readers + s->count; r++)
+            r->block = r->docs = 0;
+}
+
+static void add_score(struct phrase *p, struct doc_window *w, uint32_t at)
+{
+    if (w->scored == NULL || (w->scored[at / 64] >> at % 64 & 1))
+        w->scores[at] += score(p, w->base + at);
+}
+
+/* Keeps the verdicts on the candidates up to `at`, and finds nothing for now. */
+static void stop(struct doc_window *w, const uint64_t *candidates, uint32_t at)
+{
+    struct verdicts *v = w->verdicts;
+    if (v->base != w->base) *v = (struct verdicts){.base = w->base};
+    for (uint32_t i = 0; i <= at / 64; i++) {
+        uint64_t judged = candidates[i] & UINT64_MAX >> (i < at / 64 ? 0 : 63 - at % 64);
+        v->judged[i] |= judged;
+        v->fitting[i] |= w->bits[i] & judged;
+    }
+    v->is_unfinished = true;
+    memset(w->bits, 0, sizeof w->bits);
+}
+
+/* Clears the bits of the documents that do not fit. Returns false if it has stopped. */
+static bool judge(struct phrase *p, struct doc_window *w, bool scores)
+{
+    struct verdicts *v = w->verdicts;
+    UNINITIALIZED uint64_t candidates[WINDOW_WORDS];
+    uint64_t places = 0;
+    memcpy(candidates, w->bits, sizeof candidates);
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++) {
+        for (uint64_t left = candidates[i]; left != 0; left &= left - 1) {
+            uint32_t at = i * 64 + (uint32_t)__builtin_ctzll(left);
+            if (!fits(p, w->base + at))
+                w->bits[i] &= ~(left & -left);
+            else if (scores)
+                add_score(p, w, at);
+            if (likely((places += p->places) < STEP_PLACES) || v == NULL) continue;
+            places = 0;
+            bool is_late = v->until != 0 && clock_mono_ns(&clock_real) >= v->until;
+            if (p->places <= DOC_PLACES && !is_late) continue;
+            stop(w, candidates, at);
+            v->is_too_costly = p->places > DOC_PLACES;
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Goes on in a window in which it has stopped before. */
+static COLD void resume(struct phrase *p, struct doc_window *w, struct verdicts *v)
+{
+    uint64_t fitting[WINDOW_WORDS];
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++) {
+        fitting[i] = w->bits[i] & v->fitting[i];
+        w->bits[i] &= ~v->judged[i];
+    }
+    if (!judge(p, w, false)) return;
+    rewind_readers(p);
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++) {
+        w->bits[i] |= fitting[i];
+        for (uint64_t left = w->bits[i]; w->scores != NULL && left != 0; left &= left - 1)
+            add_score(p, w, i * 64 + (uint32_t)__builtin_ctzll(left));
+    }
+}
+
 static void phrase_look(struct part *part, struct doc_window *w)
 {
     struct phrase *p = container_of(part, struct phrase, part);
@@ -180,23 +259,11 @@ static void phrase_look(struct part *part, struct doc_window *w)
             w->bits[i] = k == 0 ? one.bits[i] : w->bits[i] & one.bits[i];
     }
     text__only_live(p->text, w);
-    for (uint32_t i = 0; i < WINDOW_WORDS; i++) {
-        for (uint64_t left = w->bits[i]; left != 0; left &= left - 1) {
-            uint32_t at = i * 64 + (uint32_t)__builtin_ctzll(left);
-            if (!fits(p, w->base + at)) {
-                w->bits[i] &= ~(left & -left);
-            } else if (w->scores != NULL && (w->scored == NULL || (w->scored[i] & left & -left))) {
-                w->scores[at] += score(p, w->base + at);
-            }
-        }
-    }
-}
-
-static void rewind_readers(struct phrase *p)
-{
-    for (struct slot *s = p->slots; s < p->slots + p->count; s++)
-        for (struct reader *r = s->readers; r < s->readers + s->count; r++)
-            r->block = r->docs = 0;
+    p->may_refuse = w->verdicts != NULL;
+    if (w->verdicts != NULL && w->verdicts->base == w->base)
+        resume(p, w, w->verdicts);
+    else
+        judge(p, w, w->scores != NULL);
 }
 
 static void phrase_spans(struct part *part, struct spans *out)
@@ -328,8 +395,12 @@ struct part *text__phrase(struct text *t, const struct text_term *q, const struc
                                         .spans = phrase_spans};
     struct phrase *p = mem_zalloc(MEM_ENGINE, sizeof *p + asked->count * sizeof p->slots[0]);
     bool phrase = q->how == TEXT_PHRASE; /* else one word that is written as several */
-    *p = (struct phrase){{&ops},      t, *worth, phrase ? q->slop : 0, !phrase || q->in_order,
-                         asked->count};
+    *p = (struct phrase){.part = {&ops},
+                         .text = t,
+                         .worth = *worth,
+                         .slop = phrase ? q->slop : 0,
+                         .in_order = !phrase || q->in_order,
+                         .count = asked->count};
     for (uint32_t i = 0; i < asked->count; i++)
         slot_open(&p->slots[i], t, &asked->slots[i], q->fields, counts);
     return &p->part;
