@@ -206,13 +206,22 @@ void io__fsync(struct io *io, struct io_op *op, int fd)
     queue(io, op, (struct io__request){.kind = IO__FSYNC, .fd = fd});
 }
 
-static int32_t run_write(const struct io__request *r)
+static int32_t write_with(const struct io__request *r, int flags)
 {
     ssize_t n = 0;
     do
-        n = pwritev2(r->fd, r->iov, (int)r->count, (off_t)r->offset, r->dsync ? RWF_DSYNC : 0);
+        n = pwritev2(r->fd, r->iov, (int)r->count, (off_t)r->offset, flags);
     while (n < 0 && errno == EINTR);
     return n < 0 ? -errno : (int32_t)n;
+}
+
+static int32_t run_write(const struct io__request *r)
+{
+    int32_t written = write_with(r, r->dsync ? RWF_DSYNC : 0);
+    if (written != -EOPNOTSUPP || !r->dsync) return written;
+    /* An emulator such as qemu-user takes no flags with a write, so the sync is a second call. */
+    written = write_with(r, 0);
+    return written < 0 || fdatasync(r->fd) == 0 ? written : -errno;
 }
 
 int32_t io__request_run(const struct io__request *r)
