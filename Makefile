@@ -87,7 +87,8 @@ WARN_fuzz := -Wno-unknown-warning-option -Wno-double-promotion -Wthread-safety
 # Code that runs in production only to stop an attacker. Each costs something: measure, then decide.
 HARDEN ?= -fstack-protector-strong -fstack-clash-protection -D_FORTIFY_SOURCE=3 -ftrivial-auto-var-init=zero
 LTO ?= -flto
-ARCH := $(if $(filter x86_64-%,$(shell $(CC) -dumpmachine)),-march=x86-64-v2)
+# On ARM, the compiler would fuse a * b + c into one step that rounds once. Scripts and scores would then differ from x86's.
+ARCH := $(if $(filter x86_64-%,$(shell $(CC) -dumpmachine)),-march=x86-64-v2,-ffp-contract=off)
 
 # Debug information names sources from the root of the tree, wherever that is: ccache then finds what another
 # work tree compiled. gdb finds the sources when it is started at the root.
@@ -118,7 +119,7 @@ shared = $(if $(CROSS_ROOT),$(patsubst %,-l:lib%.a,$1),$(addprefix -l,$1))
 LIBS_shard/base := $(if $(filter release debug,$(MODE)),$(call shared,jemalloc)) -lpthread -lm
 LIBS_shard/rt := $(call shared,uring ssl crypto)
 LIBS_shard/offload := $(call shared,lz4)
-LIBS_shard/script := -L$(OUT)/lua -l:liblua5.4.a -Wl,@shard/script/lua51.wrap
+LIBS_shard/script := $(OUT)/lua/liblua5.4.a -Wl,@shard/script/lua51.wrap
 LIBS_engines/search/text := $(call shared,stemmer utf8proc)
 LIBS_engines := $(call shared,pcre2-8)
 LIBS_cluster := $(call shared,protobuf-c)

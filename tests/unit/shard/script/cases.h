@@ -8,6 +8,16 @@ struct case_of_redis {
     const char *script, *reply;
     size_t len;
 };
+
+/* The sign of a NaN that arithmetic makes is the processor's choice, in Redis too. */
+#ifdef __x86_64__
+#define NAN_REPLY "$4\r\n-nan\r\n"
+#define NAN_FIRST_BYTE "\377"
+#else
+#define NAN_REPLY "$3\r\nnan\r\n"
+#define NAN_FIRST_BYTE "\177"
+#endif
+
 /* An error ends where Redis adds the script's name. */
 #define CASE(script, reply)                                                                        \
     {                                                                                              \

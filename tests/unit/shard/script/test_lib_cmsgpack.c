@@ -21,7 +21,7 @@ static const struct case_of_redis cases[] = {
     CASE("return cmsgpack.pack(1.5)", "$5\r\n\312?\300\000\000\r\n"),
     CASE("return cmsgpack.pack(0.1)", "$9\r\n\313?\271\231\231\231\231\231\232\r\n"),
     CASE("return cmsgpack.pack(1/0)", "$5\r\n\312\177\200\000\000\r\n"),
-    CASE("return cmsgpack.pack(0/0)", "$9\r\n\313\377\370\000\000\000\000\000\000\r\n"),
+    CASE("return cmsgpack.pack(0/0)", "$9\r\n\313" NAN_FIRST_BYTE "\370\000\000\000\000\000\000\r\n"),
     CASE("return cmsgpack.pack(-0.0)", "$1\r\n\000\r\n"),
     CASE("return cmsgpack.pack(true,false,nil)", "$3\r\n\303\302\300\r\n"),
     CASE("return cmsgpack.pack('',string.rep('a',31))", "$33\r\n\240\277aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa\r\n"),
