@@ -93,7 +93,7 @@ def test_proximity_changes_no_score(c):
 def test_infields_also_limits_words_that_name_a_field(c):
     fill(c, "open/secret", "secret/open")
     for query, expected in [("secret", [1]), ("@u:secret", []), ("@t|u:secret", [1]), ("@u:sec* | open", [0]), ("-@u:secret", [0, 1]), ("@u:the open", [0])]:
-        assert found(c, query, "INFIELDS 1 t") == expected, query
+        assert found(c, query, "INFIELDS 1 t") == found(c, query, "INFIELDS 1 @t") == expected, query
 
 
 def test_a_group_of_stop_words_is_ignored_as_one_is(c):

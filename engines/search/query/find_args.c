@@ -372,6 +372,15 @@ static struct args common_names(struct args own, struct args allowed, struct are
     return (struct args){.v = both, .count = count};
 }
 
+static struct args without_at_signs(struct args names, struct arena *arena)
+{
+    struct bytes *plain = arena_alloc(arena, names.count * sizeof *plain);
+    uint32_t count = 0;
+    while (args_left(&names) && args_field(&names, &plain[count]))
+        count++;
+    return (struct args){.v = plain, .count = count};
+}
+
 /* INFIELDS also limits the words that name their own fields. */
 static void set_fields(struct node *n, struct args allowed, struct arena *arena)
 {
@@ -460,7 +469,7 @@ bool find_read_query(const struct find *f, struct query *q, struct arena *arena,
     q->keeps_stop_words = f->no_stop_words;
     if (search_settings.min_prefix > 1)
         drop_short_patterns(q->root, (size_t)search_settings.min_prefix);
-    if (f->fields.count > 0) set_fields(q->root, f->fields, arena);
+    if (f->fields.count > 0) set_fields(q->root, without_at_signs(f->fields, arena), arena);
     proximity_arrange(q->root, f, arena);
     if (f->filter.len > 0 && !add_filter_query(f, q, arena, why)) return false;
     if (f->language.len > 0) set_language(q->root, f->language);
