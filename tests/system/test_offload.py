@@ -62,7 +62,8 @@ def until_within(c, limit):
 
 
 def offload_file(node):
-    return next(fd for fd in pathlib.Path(f"/proc/{node.pid}/fd").iterdir() if os.readlink(fd).endswith("(deleted)"))
+    # Unlike readlink(), realpath() allows that a descriptor was closed since the listing.
+    return next(fd for fd in pathlib.Path(f"/proc/{node.pid}/fd").iterdir() if os.path.realpath(fd).endswith("(deleted)"))
 
 
 @pytest.fixture(scope="module", params=[(1, "epoll"), (3, None)], ids=str)
