@@ -1,7 +1,9 @@
 """The program of the last release: the one that MOON_RELEASED_BIN names, or else built from the history of this repository."""
 import fcntl
 import os
+import shutil
 import subprocess
+from pathlib import Path
 
 from moonlib.server import ROOT
 
@@ -12,14 +14,20 @@ def released_binary():
     if given := os.environ.get("MOON_RELEASED_BIN"):
         return given
     tree = os.path.join(ROOT, "build", "released", COMMIT)
-    binary = os.path.join(tree, "build", "release", "moon")
+    whole = Path(tree, "whole")  # A build that was cut short can leave empty programs behind.
     os.makedirs(tree, exist_ok=True)
     with open(tree + ".lock", "w", encoding="ascii") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not os.path.exists(binary):
+        if not whole.exists():
+            shutil.rmtree(os.path.join(tree, "build"), ignore_errors=True)
             archive = subprocess.run(["git", "-C", ROOT, "archive", COMMIT], capture_output=True, check=False)
             assert archive.returncode == 0, f"this clone lacks commit {COMMIT}: fetch its history, or set MOON_RELEASED_BIN"
             subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
             plain = {name: value for name, value in os.environ.items() if not name.startswith(("MAKE", "MFLAGS"))}
             subprocess.run(["make", "-s", "-C", tree, f"-j{os.cpu_count()}", "build/release/moon", "build/release/moonctl"], env=plain, check=True)
-    return binary
+            whole.touch()
+    return os.path.join(tree, "build", "release", "moon")
+
+
+if __name__ == "__main__":
+    print(released_binary())
