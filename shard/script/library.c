@@ -225,7 +225,7 @@ static bool fits(const struct library *l, struct buf *why)
     return false;
 }
 
-/* Who makes room for new ones: libraries of their names, or all of Lua. */
+/* Takes out what the new libraries replace: those of the same names, or every Lua library. */
 static uint32_t take_out_old(struct library *const *new, uint32_t count, enum library_policy policy,
                              struct library **old)
 {

@@ -122,7 +122,7 @@ static struct udf_process *take_idle(bool may_add, bool may_exceed)
     return p;
 }
 
-/* An idle process writes nothing, so its pipe is ready only if somebody has killed it. */
+/* An idle process writes nothing, so its pipe is ready only if it was killed. */
 static bool is_alive(const struct udf_process *p)
 {
     return poll(&(struct pollfd){.fd = p->from, .events = POLLIN}, 1, 0) == 0;

@@ -189,7 +189,8 @@ static void add_score(struct phrase *p, struct doc_window *w, uint32_t at)
         w->scores[at] += score(p, w->base + at);
 }
 
-/* Keeps the verdicts on the candidates up to `at`, and finds nothing for now. */
+/* Ends a slice inside a window. The verdicts up to `at` are saved for the next slice, and the
+ * window matches nothing until then. */
 static void stop(struct doc_window *w, const uint64_t *candidates, uint32_t at)
 {
     struct verdicts *v = w->verdicts;
