@@ -31,6 +31,7 @@ static void find_own_rules(struct load *l, uint32_t db)
 void load_begin(struct load *l)
 {
     l->fields.tag = l->args.tag = l->expiries.tag = MEM_CONN;
+    l->slot_horizon_ms = mem_zalloc(MEM_CONN, SLOT_COUNT * sizeof *l->slot_horizon_ms);
     l->begun_s = cli_now_s();
 }
 
@@ -39,6 +40,7 @@ void load_free(struct load *l)
     buf_free(&l->fields);
     buf_free(&l->args);
     buf_free(&l->expiries);
+    mem_free(MEM_CONN, l->slot_horizon_ms, SLOT_COUNT * sizeof *l->slot_horizon_ms);
 }
 
 /* ---- a part */
@@ -73,10 +75,8 @@ static void keep_field(struct buf *fields, struct bytes field)
 static void take_history(struct load *l, const struct wal_record *u, struct bytes field)
 {
     int64_t ms;
-    if (u->kind == HISTORY_SLOT && u->argc == 1 && num_parse_i64(u->args[0], &ms)) {
-        if (ms == INT64_MAX) ms = now_ms();
-        if (ms > l->horizon_ms) l->horizon_ms = ms;
-    }
+    if (u->kind == HISTORY_SLOT && u->argc == 1 && num_parse_i64(u->args[0], &ms))
+        l->slot_horizon_ms[u->slot] = ms == INT64_MAX ? now_ms() : ms;
     if (u->kind != HISTORY_ENTRY || u->argc != 2 || !begins_with(u->args[0], l->prefix)) return;
     (void)fwrite(&field.len, sizeof field.len, 1, l->spool);
     (void)fwrite(field.data, 1, field.len, l->spool);
@@ -93,7 +93,7 @@ static void take_record(struct load *l, struct bytes field, const struct slot_se
                         "a definition in the backup is malformed");
         return;
     }
-    if (u.engine == ENGINE_HISTORY && u.slot != UINT16_MAX && slot_set_has(slots, u.slot))
+    if (u.engine == ENGINE_HISTORY && u.slot < SLOT_COUNT && slot_set_has(slots, u.slot))
         take_history(l, &u, field);
     struct bytes name = definition_name(&u, scratch);
     bool is_rule = u.engine == ENGINE_HISTORY;
@@ -114,9 +114,9 @@ static void take_record(struct load *l, struct bytes field, const struct slot_se
 void load_part(struct load *l, struct peer *scratch, const struct slot_set *slots)
 {
     struct snapshot s;
-    bool first = l->horizon_ms == 0;
+    bool first = !l->has_part;
     int64_t begun_ms = now_ms();
-    if (first) l->horizon_ms = 1;
+    l->has_part = true;
     enum rdb_what what = snapshot_open(&s, scratch, NULL) ? RDB_ABOUT : RDB_BAD;
     s.in.sums =
         false; /* The bytes come through a Unix socket, and the WAL they were made from was checked. */
@@ -148,11 +148,45 @@ static bool next_record(struct load *l, size_t *at, struct wal_record *out)
     return record_of_field(bytes_view(l->fields.data + *at - len, len), &l->args, out);
 }
 
+/* A slot's horizon applies to all its keys. Beside live data it would hide the history of other
+ * prefixes, so there the restored rules get the latest horizon of the slots instead. */
+static bool restores_slot_horizons(const struct load *l)
+{
+    return l->prefix.len == 0;
+}
+
+static int64_t latest_slot_horizon(const struct load *l)
+{
+    int64_t latest_ms = 0;
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
+        if (l->slot_horizon_ms[slot] > latest_ms) latest_ms = l->slot_horizon_ms[slot];
+    return latest_ms;
+}
+
+/* A command reaches a slot only by a key, so numbers are tried as keys until each slot has had one. */
+static void send_slot_horizons(struct load *l)
+{
+    uint32_t left = 0;
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
+        left += l->slot_horizon_ms[slot] != 0;
+    for (int64_t number = 0; left > 0; number++) {
+        struct bytes key = NUMBER(number);
+        int64_t *ms = &l->slot_horizon_ms[slot_of_key(key)];
+        if (*ms == 0) continue;
+        const struct bytes args[] = {key, NUMBER(*ms)};
+        sink_apply(l->sink,
+                   &(struct wal_record){
+                       .engine = ENGINE_HISTORY, .kind = HISTORY_SLOT, .args = args, .argc = 2});
+        *ms = 0;
+        left--;
+    }
+}
+
 /* A rule reaches back as far as it did in all parts. */
 static int64_t horizon_of(const struct load *l, const struct wal_record *rule)
 {
     struct load other = {.fields = l->fields, .args.tag = MEM_CONN};
-    int64_t latest_ms = l->horizon_ms, ms;
+    int64_t latest_ms = restores_slot_horizons(l) ? 0 : latest_slot_horizon(l), ms;
     struct wal_record u;
     for (size_t at = 0; next_record(&other, &at, &u);)
         if (u.engine == ENGINE_HISTORY && u.db == rule->db && u.argc == rule->argc &&
@@ -231,6 +265,7 @@ void load_finish(struct load *l)
         has_rules |= u.engine == ENGINE_HISTORY;
         if (u.engine == ENGINE_HISTORY) set_horizon(l, &u);
     }
+    if (has_rules && restores_slot_horizons(l)) send_slot_horizons(l);
     if (sink_drain(l->sink) && has_rules) send_history(l);
     for (size_t at = 0; sink_drain(l->sink) && next_record(l, &at, &u);)
         if (u.engine == ENGINE_SEARCH && u.kind == SEARCH_INDEX) await_index(l, &u);

@@ -22,7 +22,8 @@ struct load {
         kept_history; /* The target records history of these keys itself, so that of the backup was left out. */
 
     struct buf fields, args, expiries;
-    int64_t horizon_ms;
+    int64_t *slot_horizon_ms; /* For each slot; 0 unless a migration has cut its history short. */
+    bool has_part;
     double begun_s;
 };
 void load_begin(struct load *l);

@@ -153,6 +153,15 @@ bool temporal_set_horizon(struct exec *x, struct bytes prefix, struct bytes inde
     return true;
 }
 
+void temporal_raise_slot_horizon(struct shard *s, uint16_t slot, int64_t horizon_ms)
+{
+    struct history *h = history_of(s);
+    assert(horizon_ms != NEVER);
+    if (h == NULL || horizon_ms <= slot_horizon(h, slot)) return;
+    slot_horizon_set(h, slot, horizon_ms);
+    slot_horizon_put(h, slot, history_log, h);
+}
+
 bool temporal_may_append(const struct shard *s, const struct engine_record *u)
 {
     struct db_key key = db_key(u->db, u->args[0]);

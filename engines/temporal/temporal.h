@@ -57,6 +57,8 @@ bool temporal_purge_step(struct shard *s, const bool *slots);
 /* Lets a rule have history from that time on; index.data is NULL for a rule of TEMPORAL.RETAIN. False: there is no such rule. */
 MUST_CHECK bool temporal_set_horizon(struct exec *x, struct bytes prefix, struct bytes index,
                                      int64_t horizon_ms);
+/* Hides the history of one slot of this shard before that time. */
+void temporal_raise_slot_horizon(struct shard *s, uint16_t slot, int64_t horizon_ms);
 /* Is this well-formed TEMPORAL_ENTRY no older than the last entry of its key? */
 bool temporal_may_append(const struct shard *s, const struct engine_record *u);
 

@@ -1,11 +1,24 @@
 /* node/backup/apply.c: commands that restore what no ordinary command can express: history
- * entries, the horizon of a retention rule, and effects on engines' values. BACKUP.APPLY runs on
- * its key's shard, and BACKUP.HORIZON on every shard. */
+ * entries, the horizons of retention rules and of slots, and effects on engines' values.
+ * BACKUP.APPLY runs on its key's shard, and BACKUP.HORIZON on every shard. */
 #include "engines/engines.h"
 #include "engines/temporal/temporal.h"
 #include "node/backup/backup.h"
 #include "node/migration/migration.h"
 #include "shard/exec/replay.h"
+
+/* This WAL record has no key, so the command's key only names the slot. */
+static void apply_slot_horizon(struct exec *x)
+{
+    int64_t ms;
+    if (x->argc != 5) {
+        exec_reply_arity(x);
+        return;
+    }
+    if (!exec_arg_range(x, 4, 0, INT64_MAX - 1, NULL, &ms)) return;
+    temporal_raise_slot_horizon(x->shard, slot_of_key(x->argv[1]), ms);
+    reply_ok(x->reply);
+}
 
 /* Implements BACKUP.APPLY key engine opcode argument … */
 void backup_run_apply(struct exec *x)
@@ -14,6 +27,10 @@ void backup_run_apply(struct exec *x)
     if (!exec_arg_range(x, 2, 0, ENGINE_ID_MAX, NULL, &engine) ||
         !exec_arg_range(x, 3, 0, UINT8_MAX, NULL, &opcode))
         return;
+    if (engine == ENGINE_ID(temporal) && opcode == TEMPORAL_SLOT) {
+        apply_slot_horizon(x);
+        return;
+    }
     struct bytes *args = arena_alloc(x->scratch, (x->argc - 3) * sizeof *args);
     args[0] = x->argv[1];
     memcpy(args + 1, x->argv + 4, (x->argc - 4) * sizeof *args);

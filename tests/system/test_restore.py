@@ -505,12 +505,47 @@ def test_a_recovery_target_counts_once(shards, tmp_path):
         assert c.call("DBSIZE") == 8
 
 
+def test_a_slot_with_a_short_history_does_not_shorten_that_of_others(tmp_path):
+    def past_of(client):
+        return [getattr(reply, "text", reply) for reply in client.pipeline([("TEMPORAL.GET", key, "AS_OF", then) for key in ("p:{a}", "p:{b}")])]
+
+    with start_cluster(primaries=2, **OPTIONS) as source, Anywhere(source.nodes) as c:
+        old, new = source.nodes
+        c.call("TEMPORAL.RETAIN", "p:", 3600000)
+        for value in ("early", "late"):
+            then = old.call("TEMPORAL.SNAPSHOT_AT")
+            time.sleep(0.005)
+            for key in ("p:{a}", "p:{b}"):
+                c.call("SET", key, value)
+            time.sleep(0.005)
+        slot = old.call("CLUSTER", "KEYSLOT", "b")
+        new.call("CLUSTER", "SETSLOT", slot, "IMPORTING", old.id)
+        old.call("CLUSTER", "SETSLOT", slot, "MIGRATING", new.id)
+        old.call("MIGRATE", "127.0.0.1", new.port, "p:{b}", 0, 60000)
+        for node in (new, old):
+            node.call("CLUSTER", "SETSLOT", slot, "NODE", new.id)
+        soon(lambda: "horizon" in new.error("TEMPORAL.GET", "p:{b}", "AS_OF", then))
+        past = past_of(new.client())
+        assert past[0] == b"early"
+        create(tmp_path / "backups", old)
+    (tmp_path / "target").mkdir()
+    with start_moon(shards=3, folder=str(tmp_path / "target"), **OPTIONS) as target:
+        restore(tmp_path / "backups", target)
+        assert past_of(target.client()) == past
+    with start_moon(shards=2, folder=str(tmp_path / "target"), **OPTIONS) as target:
+        assert past_of(target.client()) == past
+    with start_moon(**OPTIONS) as target:
+        restore(tmp_path / "backups", target, "--prefix", "p:")
+        assert past_of(target.client()) == [past[1]] * 2
+
+
 def test_commands_of_backups_refuse_nonsense():
     with start_moon(**OPTIONS) as node, node.client() as c:
         c.pipeline([("SET", "k", "v"), ("XADD", "s", "1-1", "f", "v")])
         for words in (("BACKUP.READ", 1, 0, 7, 10**6, 10**18), ("BACKUP.READ", 99, 0, 0, 100, 10**18), ("BACKUP.READ", 1, 999, 0, 1, 1), ("BACKUP.STATE", -1),
                       ("BACKUP.HOLD", 1, 10**9), ("BACKUP.HOLD", 1, 1, *range(99)), ("BACKUP.APPLY", "k", 0, 9), ("BACKUP.APPLY", "k", 9, 2, "short"),
                       ("BACKUP.APPLY", "k", 0, 19, "\x06", "junk"), ("BACKUP.APPLY", "new", 0, 19, "", "junk"), ("BACKUP.HORIZON", "none", 0),
+                      *(("BACKUP.APPLY", "k", 9, 4, *horizon) for horizon in ((), (-1,), (2**63 - 1,), (1, 2))),
                       ("BACKUP.LOAD", "new", "", b"\0\1v", "odd"), ("BACKUP.LOAD", "new", -1, b"\0\1v"), ("BACKUP.LOAD", "new", "", ""),
                       *(("BACKUP.LOAD", "new", expiry, value) for expiry in ("", 2**60) for value in (b"\0\2v", b"\0\1vv", b"\2\0", b"\xee"))):
             with pytest.raises(ReplyError):
