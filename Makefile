@@ -386,7 +386,7 @@ install-service: install
 deb: $(BINARIES)
 	@rm -rf build/deb
 	@$(MAKE) -s install-service DESTDIR=build/deb/root PREFIX=/usr UNIT_DIR=/lib/systemd/system
-	$(Q)sh deploy/deb/build build/deb/root $(VERSION) $(patsubst -l:%,%,$(filter -l:%,$(call third_party,$(ROOMS))))
+	$(Q)sh deploy/deb/build build/deb/root $(VERSION) $(notdir $(filter %.a,$(call third_party,$(ROOMS))))
 
 docs: $(BINARIES)
 	python3 deploy/manual/reference $(BIN) docs/reference

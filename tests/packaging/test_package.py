@@ -28,6 +28,11 @@ def test_lintian_finds_nothing(package):
     said("lintian", "--fail-on", "error,warning", package)
 
 
+def test_lua_is_named_with_its_licence(package):
+    assert said("dpkg-deb", "--field", package, "Built-Using").split()[::3] == ["lua5.4"]
+    assert "/libraries/liblua5.4" in said("dpkg-deb", "--contents", package)
+
+
 def test_the_life_of_the_package_in_a_clean_debian(package):
     assert "the data is still there" in said(
         "mmdebstrap", "--variant=apt", "--format=null", "--skip=chroot/mount", f"--customize-hook=upload {package} /tmp/moon.deb",
