@@ -30,7 +30,7 @@ class Driver:
         self.page, self.node, self.problems = page, node, []
         self.main, self.dialog = page.get_by_role("main"), page.get_by_role("dialog")
         page.set_default_timeout(WAIT_MS)
-        page.on("pageerror", lambda error: self.problems.append(str(error)))
+        page.on("pageerror", lambda error: self.problems.append(error.stack or str(error)))
         page.on("console", lambda message: message.type == "error" and self.problems.append(message.text))
         page.on("request", lambda request: request.url.startswith(self.node.url) or self.problems.append(f"foreign: {request.url}"))
 
