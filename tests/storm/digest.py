@@ -32,6 +32,23 @@ def services(client, db):
     return found
 
 
+def shared_horizons(clients):
+    """Primaries begin a rule one after another. It holds for the cluster from when the last one has begun it."""
+    horizons = {}
+    for rule in (rule for client in clients for rule in client.call("TEMPORAL.RULES")):
+        name = rule[1].decode(errors="replace"), rule[7]
+        horizons[name] = max(horizons.get(name, 0), rule[5])
+    return horizons
+
+
+def within(horizons, found):
+    """Leaves out the history that a single primary has from before the cluster's horizons."""
+    def recent(key, changes):
+        since = min((ms for (prefix, _), ms in horizons.items() if key.startswith(prefix)), default=0)
+        return [change for change in changes if change[0] >= since] if isinstance(changes, list) else changes
+    return {**found, "history": {key: recent(key, changes) for key, changes in found["history"].items()}}
+
+
 def digest(client, databases):
     """Keys and functions stand as moonlib/contents.py has them; the rest under `services/`."""
     found = contents(client, databases)

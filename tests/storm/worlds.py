@@ -9,7 +9,7 @@ from pathlib import Path
 
 from clients import LEDGER_DB, errors_in
 from copies import DEBUG, Archive, Sink, moonctl
-from digest import as_captured, as_redis_holds, at_rest, differences, digest, services
+from digest import as_captured, as_redis_holds, at_rest, differences, digest, services, shared_horizons, within
 from grammar import TAGS, Table
 from moonlib import groups
 from moonlib.cluster import soon, start_cluster
@@ -242,7 +242,7 @@ class ClusterWorld(World):
 
     def read_services(self):
         with groups.in_sync(self.groups[0])[0].client() as client:
-            return services(client, 0)
+            return within(self.horizons, services(client, 0))
 
     def read_primaries(self):
         return [self.read(groups.in_sync(members)[0]) for members in self.groups]
@@ -257,6 +257,7 @@ class ClusterWorld(World):
             caught_up(primary, replica)
             self.expect(own, self.read(replica), "on the replica:")
         all_agree(self.cluster.nodes)
+        self.horizons = shared_horizons([groups.serving(members).client() for members in self.groups])
         served = self.read_services()
         self.compare_copies({**wanted, "services/0": served}, 1)
         for event in (self.move_slot, self.kill, self.hand_over):
