@@ -151,6 +151,8 @@ struct engine {
     void *(*plan_new)(struct bytes question, uint32_t shards);
     bool (*plan_again)(void *plan);
     void (*plan_free)(void *plan);
+    /* NULL, or finds the first arguments of the command behind another node's question, for QUERY LIST. Returns how many. */
+    uint32_t (*first_args)(struct bytes question, struct bytes *args_out, uint32_t count_max);
 
     /* Any thread, while the shards work: numbers kept by stat_bump() and read by stat_get() only. */
     uint64_t (*memory)(const struct engine_state *e); /* bytes, for INFO */

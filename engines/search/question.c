@@ -27,6 +27,17 @@ void question_read(struct asked *q, struct bytes question, struct arena *arena)
     }
 }
 
+uint32_t question_first_args(struct bytes question, struct bytes *args_out, uint32_t count_max)
+{
+    if (question.len < 2) return 0;
+    struct reader rest = {question.data + 2, question.data + question.len};
+    uint32_t count = read_u32(&rest);
+    if (count > count_max) count = count_max;
+    for (uint32_t i = 0; i < count; i++)
+        args_out[i] = read_bytes(&rest);
+    return count;
+}
+
 struct bytes copy_bytes(struct bytes text, struct arena *arena)
 {
     uint8_t *to = arena_alloc(arena, text.len + 1);

@@ -32,6 +32,7 @@ struct asked { /* as it is read; borrowed from the question */
 void question_write(struct buf *out, enum question kind, uint8_t db, const struct bytes *argv,
                     uint32_t argc);
 void question_read(struct asked *q, struct bytes question, struct arena *arena);
+uint32_t question_first_args(struct bytes question, struct bytes *args_out, uint32_t count_max);
 
 /* Copies the arguments of a command, so that they still exist when its parts are joined. */
 struct bytes *copy_args(const struct bytes *argv, uint32_t argc, struct arena *arena);

@@ -680,6 +680,7 @@ const struct engine search_engine = {
     .plan_new = plan_new,
     .plan_again = plan_again,
     .plan_free = plan_free,
+    .first_args = question_first_args,
     .memory = memory,
     .info = info,
     .check = check,

@@ -294,6 +294,16 @@ static void join_parts(struct call *c, void *arg, const struct bytes *parts, uin
     mem_free(MEM_REPLY, q, question_bytes());
 }
 
+/* Another node's request carries only the encoded question. */
+static void describe_for_peer(struct question *q, const struct cmd_spec *spec)
+{
+    struct bytes args[3];
+    uint32_t count = q->engine->first_args != NULL
+                         ? q->engine->first_args(buf_bytes(&q->text), args, COUNT_OF(args))
+                         : 0;
+    query_facts_init(&q->running.facts, spec, args, count, 1);
+}
+
 static void list_query(struct question *q, const struct call *c)
 {
     const struct questions *all = part_state(worker_self(), questions);
@@ -303,7 +313,10 @@ static void list_query(struct question *q, const struct call *c)
         if (all->joining->running.killed) q->running.killed = true;
     } else {
         const struct cmd_spec *spec = c->spec != NULL ? c->spec : conn->last_spec;
-        query_facts_init(&q->running.facts, spec, c->argv, c->argc, 1);
+        if (c->argc == 2 && bytes_equal(c->argv[1], buf_bytes(&q->text)))
+            describe_for_peer(q, spec);
+        else
+            query_facts_init(&q->running.facts, spec, c->argv, c->argc, 1);
         q->running.facts.client = conn->id;
     }
     if (q->running.facts.spec != NULL) running_begin(&q->running);
@@ -325,10 +338,10 @@ void dispatch_ask_engines(struct call *c, const struct engine *engine, struct by
                            .link = &all->first,
                            .conn = closed ? NULL : conn,
                            .running.killed = closed};
+    buf_init(&q->text, MEM_REPLY);
+    buf_add_bytes(&q->text, question);
     list_query(q, c);
     if (q->next != NULL) q->next->link = &q->next;
     all->first = q;
-    buf_init(&q->text, MEM_REPLY);
-    buf_add_bytes(&q->text, question);
     begin_first_round(c, q);
 }

@@ -5,6 +5,7 @@ import signal
 import pytest
 
 from moonlib.admin import start_with_admin
+from moonlib.cluster import start_cluster
 from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.together import until
@@ -119,6 +120,17 @@ def test_a_query_is_seen_and_killed(commands):
             assert admin.call("QUERY", "KILL", client) == 1
             assert b"QUERY KILL" in [c.read_raw() for _ in commands][-1]
             assert (admin.call("QUERY", "LIST"), admin.call("PING")) == ([], b"PONG")
+
+
+def test_a_search_of_another_node_is_listed_by_its_index_and_killed():
+    with start_cluster(primaries=2) as cluster, cluster.nodes[0].client() as c, cluster.nodes[1].client(resp=3) as admin:
+        c.call("FT.CREATE", "i", "SCHEMA", "tags", "TAG")
+        admin.call("HSET", "{a}", "tags", ",".join("a" * 1000))
+        c.send(encode(BY_LISTS))
+        (query,) = until(lambda: admin.call("QUERY", "LIST"))
+        assert (query[b"name"], query[b"query"]) == (b"i", b"*")
+        until(lambda: [admin.call("QUERY", "KILL", query[b"client"])] and not admin.call("QUERY", "LIST"))
+        assert b"QUERY KILL" in c.read_raw()
 
 
 def test_the_kinds_of_memory_add_up_to_the_resident_size():
