@@ -28,6 +28,7 @@ struct walk {
     bool hop; /* few pass: neighbours of those that do not are looked at in their place */
     struct nearest *within; /* also gets all that are estimated in `radius`; NULL: not asked */
     float radius;
+    bool saw_beyond; /* It has met a node outside the radius. */
 };
 
 enum repair_stage {

@@ -196,7 +196,14 @@ static void add_node(struct vector_plan *p, uint32_t id, float least)
     pthread_mutex_unlock(&v->graph->lock);
 }
 
-/* Too few: the filter's documents lie where no way led, or have not been linked. */
+/* Too few: the filter's documents lie where no way led, or have not been linked. A walk within a radius that has run out of
+ * links, before it filled its beam or reached the radius, was in a part that removals have cut off. */
+static bool has_found_too_few(const struct vector_plan *p)
+{
+    const struct beam *b = &p->walk.beam;
+    return p->ranged ? b->found < b->want || !p->walk.saw_beyond : p->found < p->k;
+}
+
 static void end_walk(struct vectors *v, struct vector_plan *p)
 {
     const struct beam *b = &p->walk.beam;
@@ -216,7 +223,7 @@ static void end_walk(struct vectors *v, struct vector_plan *p)
         add_node(p, id, distance - slack);
     }
     vector_plan_stop(v, p);
-    if (!p->ranged && p->found < p->k) return;
+    if (has_found_too_few(p)) return;
     p->stage = PLAN_HAS_WALKED;
     p->guesses = p->guesses && !p->ranged && p->found >= 2 * p->k; /* Or there is little to save. */
     if (p->guesses) p->bar = p->guess = guess;

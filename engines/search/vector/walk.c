@@ -83,8 +83,10 @@ static void look_at(struct walk *w, const uint32_t *ids, uint32_t count)
                       nodes[i]->state != NODE_LINKED || !walk_passes(w, ids[i]));
         if (w->within == NULL) continue;
         float slack = graph_slack(v, &w->probe, nodes[i], distances[i], SLACK_LIKELY);
-        if (distances[i] - slack > w->radius) continue;
-        nearest_push(w->within, near_key(distances[i], ids[i]));
+        if (distances[i] - slack > w->radius)
+            w->saw_beyond = true;
+        else
+            nearest_push(w->within, near_key(distances[i], ids[i]));
     }
 }
 

@@ -220,6 +220,34 @@ static void test_radius(void **state)
     }
 }
 
+/* Removals can cut a part of the graph off until the next repair. Here the part is a ring of 20 or of 200 nodes. */
+static void test_radius_in_a_cut_graph(void **state)
+{
+    (void)state;
+    enum { DOCS = 4000 };
+    static struct vector_hit hits[DOCS];
+    struct rng r;
+    struct vfix f;
+    struct vector_opts opts = opts_of(8, VECTOR_L2, 8);
+    rng_seed(&r, 3);
+    vfix_open(&f, &opts, DOCS);
+    f.v->few = 100;
+    fill(&f, &r, 0, DOCS, 100);
+    vfix_settle(&f);
+    for (uint32_t ring = 20; ring <= 200; ring *= 10) {
+        for (uint32_t doc = 0; doc < DOCS; doc++) {
+            uint32_t next = store_find(&f.v->store, (doc + 1) % ring);
+            links_write(f.v, store_node(&f.v->store, store_find(&f.v->store, doc)), 0, &next, 1);
+        }
+        uint32_t within = ring == 20 ? DOCS / 2 : DOCS;
+        assert_int_equal(vfix_exact(&f, f.rows, NULL, hits, DOCS), DOCS);
+        struct vector_query q = vfix_query(&f, f.rows, 0);
+        q.radius = within < DOCS ? (hits[within - 1].distance + hits[within].distance) / 2 : 1e9f;
+        assert_int_equal(vfix_search(&f, &q, 10, hits, within), within);
+    }
+    vfix_close(&f);
+}
+
 /* Any order of puts, replacements, removals and searches: what is found is there, and nearly all that is near is found. */
 static void test_programs(void **state)
 {
@@ -346,7 +374,7 @@ int main(void)
         cmocka_unit_test(test_recall),     cmocka_unit_test(test_recall_widely),
         cmocka_unit_test(test_filters),    cmocka_unit_test(test_radius),
         cmocka_unit_test(test_near_equal), cmocka_unit_test(test_outliers),
-        cmocka_unit_test(test_programs),
+        cmocka_unit_test(test_programs),   cmocka_unit_test(test_radius_in_a_cut_graph),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
