@@ -47,6 +47,8 @@
 #define KEYS_PER_STEP 8u
 /* The longest time that one write spends on eviction, whatever the debt. */
 #define PAY_NS_MAX 10000000u
+/* A step that takes longer has waited for a CPU, which does not count against that time. */
+#define STEP_NS_MAX 1000000u
 /* Give up for now after this many failed samplings, when keys are locked or hard to find. */
 #define TRIES_MAX 8u
 #define LEADER_SAMPLINGS 4u
@@ -584,10 +586,13 @@ static bool evict_for(struct shard *s, uint64_t budget_ns, uint64_t owed_ns)
     struct arena_mark mark = arena_mark(&s->scratch);
     struct slab *slab = slab_use(s->slab); /* This thread may have borrowed the shard. */
     uint64_t commit_lsn = s->commit_lsn, start_ns = clock_mono_ns(s->reactor.clock), spent_ns = 0;
+    uint64_t worked_ns = 0;
     bool more = true;
-    while (more && (spent_ns < budget_ns || (s->evict->owed > 0 && spent_ns < owed_ns))) {
+    while (more && (spent_ns < budget_ns || (s->evict->owed > 0 && worked_ns < owed_ns))) {
         more = evict_some(&x, KEYS_PER_STEP);
-        spent_ns = clock_mono_ns(s->reactor.clock) - start_ns;
+        uint64_t step_ns = clock_mono_ns(s->reactor.clock) - start_ns - spent_ns;
+        spent_ns += step_ns;
+        worked_ns += step_ns < STEP_NS_MAX ? step_ns : STEP_NS_MAX;
     }
     s->commit_lsn = commit_lsn;
     (void)slab_use(slab);
