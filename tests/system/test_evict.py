@@ -233,16 +233,13 @@ def zipf(count, keys, seed):
     return [bisect.bisect(sums, rng.random() * sums[-1]) for _ in range(count)]
 
 
-def hit_ratio(client, trace):
+def count_hits(client, keys):
     """A cache before something slow: what is missing is fetched and stored."""
-    hits = 0
-    for some in chunks(trace, 50):
-        found = client.pipeline([("GET", f"k{i}") for i in some])
-        missing = [i for i, value in zip(some, found) if value is None]
-        hits += len(some) - len(missing)
-        if missing:
-            assert set(client.pipeline([("SET", f"k{i}", "x" * 200) for i in missing])) == {b"OK"}
-    return hits / len(trace)
+    found = client.pipeline([("GET", f"k{i}") for i in keys])
+    missing = [i for i, value in zip(keys, found) if value is None]
+    if missing:
+        assert set(client.pipeline([("SET", f"k{i}", "x" * 200) for i in missing])) == {b"OK"}
+    return len(keys) - len(missing)
 
 
 @pytest.mark.full
@@ -250,10 +247,10 @@ def hit_ratio(client, trace):
 def test_as_many_hits_as_redis(policy):
     args = ["--maxmemory", "5mb", "--maxmemory-policy", policy]
     trace = zipf(80_000, 50_000, seed=7)
-    with start_oracle(args=args) as oracle, oracle.client() as c:
-        theirs = hit_ratio(c, trace)
-    with start_moon(args=args) as node, node.client() as c:
-        ours = hit_ratio(c, trace)
+    with start_oracle(args=args) as oracle, oracle.client() as peer, start_moon(args=args) as node, node.client() as c:
+        # Both age keys by the second, so the one that ran slower would choose better. They take turns instead.
+        turns = [(count_hits(peer, some), count_hits(c, some)) for some in chunks(trace, 50)]
+        theirs, ours = (sum(hits) / len(trace) for hits in zip(*turns))
         assert int(info(c)["evicted_keys"]) > 1000
     print(f"{policy}: {ours:.3f}, redis-server {theirs:.3f}")
     assert ours > theirs - 0.005
