@@ -23,7 +23,8 @@ static void account_info(struct info_writer *w)
         (void)snprintf(name, sizeof name, "resident_%s", account.kinds[i].name);
         info_u64(w, name, account.kinds[i].bytes);
     }
-    uint64_t resting = memory_budget.maxmemory == 0 ? use.work : memory_budget.resting_work;
+    uint64_t resting = memory_budget.maxmemory == 0 ? budget_resting_work(use, node.shards)
+                                                    : memory_budget.resting_work;
     info_u64(w, "mem_not_counted_for_evict",
              mem_live_bytes(MEM_JOURNAL) + (use.work > resting ? use.work - resting : 0));
     info_u64(w, "process_memory_limit", memory_budget.process_bytes);

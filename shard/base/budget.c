@@ -12,6 +12,8 @@
 #define LIMIT_MIN_BYTES (8u << 20)
 #define OWN_BYTES (1u << 20)
 #define TENANT_MIN_BYTES (16u << 20) /* A smaller quota does not lower a workspace's share. */
+#define RESTING_BYTES_MAX (1u << 20)
+#define RESTING_SHARD_BYTES_MAX (256u << 10)
 #define WORK_TAGS (1u << MEM_CONN | 1u << MEM_REPLY | 1u << MEM_EXEC | 1u << MEM_SCRIPT)
 
 struct budget memory_budget;
@@ -38,6 +40,11 @@ struct memory_use budget_use(void)
         if (i != MEM_JOURNAL) *(WORK_TAGS >> i & 1 ? &work : &lasting) += live[i];
     return (struct memory_use){.lasting = lasting > 0 ? (uint64_t)lasting : 0,
                                .work = work > 0 ? (uint64_t)work : 0};
+}
+
+uint64_t budget_resting_work(struct memory_use use, uint32_t shards)
+{
+    return lower(use.work, RESTING_BYTES_MAX + (uint64_t)shards * RESTING_SHARD_BYTES_MAX);
 }
 
 /* Work gets a sixteenth of maxmemory on top of it, and whatever the data leave free below it. The process limit works alike. */

@@ -18,6 +18,8 @@ struct memory_use {
 };
 struct memory_use budget_use(void);
 uint64_t budget_limit(struct memory_use use);
+/* Returns the part of the work that may count toward maxmemory on a node of so many shards. */
+uint64_t budget_resting_work(struct memory_use use, uint32_t shards);
 /* May a reply of `bytes` grow into a buffer of `buffer_bytes`? One that is no larger than the data it can be about always may,
  * while the process has the memory. */
 bool budget_takes_reply(size_t bytes, size_t buffer_bytes);

@@ -59,8 +59,6 @@
  * the next write. */
 #define FORGIVEN_BYTES (256 << 10)
 #define CEILING_LOOK_NS UINT64_C(1000000)
-#define RESTING_BYTES_MAX (1u << 20)
-#define RESTING_SHARD_BYTES_MAX (256u << 10)
 /* Most keys sampled to find those of a workspace that is spread over all slots. */
 #define SCOPE_SAMPLES_MAX 2048u
 
@@ -134,8 +132,7 @@ static int64_t bytes_over(struct shard *s)
     uint64_t max = atomic_load_explicit(&s->shared->maxmemory, memory_order_relaxed);
     if (max == 0) return 0;
     struct memory_use use = budget_use();
-    uint64_t most = RESTING_BYTES_MAX + (uint64_t)s->count * RESTING_SHARD_BYTES_MAX;
-    uint64_t resting = memory_budget.resting_work, now = use.work < most ? use.work : most;
+    uint64_t resting = memory_budget.resting_work, now = budget_resting_work(use, s->count);
     bool wrote = db_grown_bytes(s->ks) > e->grown_bytes || e->owed > 0 || max != e->weighed_max;
     if (now < resting || (wrote && now > resting)) memory_budget.resting_work = resting = now;
     e->weighed_max = max;

@@ -82,6 +82,16 @@ def test_large_values_make_room_among_small_ones():
             assert counted(c) < 20 * MIB
 
 
+def test_what_a_limit_would_count_is_told_before_there_is_one():
+    """Operators and Redis's tests choose the limit by this figure. Most working memory does not count."""
+    with start_moon() as node, node.client() as c, node.client() as sender:
+        sender.send(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$9000000\r\n" + bytes(8_000_000))
+        until(lambda: int(info(c)["used_memory"]) > 8_000_000)
+        before = counted(c)
+        c.call("CONFIG", "SET", "maxmemory", "100mb")
+        assert abs(counted(c) - before) < SLACK
+
+
 def test_only_keys_with_an_expiry_go():
     with start_moon(args=["--maxmemory-policy", "volatile-lru"]) as node, node.client() as c:
         write(c, range(2000))
