@@ -1,4 +1,5 @@
 /* redis.call and redis.pcall: a command of a script runs as any other one of its shard, by shard_run(). */
+#include <math.h>
 #include <stdio.h>
 
 #include "shard/base/limits.h"
@@ -16,8 +17,10 @@ static struct bytes number_text(lua_State *l, int at, struct arena *arena)
 {
     char *text = arena_alloc(arena, NUMBER_TEXT_MAX);
     if (lua_isinteger(l, at)) return bytes_view(text, num_format_i64(text, lua_tointeger(l, at)));
-    int n = snprintf(text, NUMBER_TEXT_MAX, "%.17g", lua_tonumber(l, at));
-    return bytes_view(text, (size_t)n);
+    double n = lua_tonumber(l, at);
+    if (fabs(n) < 1e17 && n == (double)(int64_t)n && (n != 0 || !signbit(n)))
+        return bytes_view(text, num_format_i64(text, (int64_t)n));
+    return bytes_view(text, (size_t)snprintf(text, NUMBER_TEXT_MAX, "%.17g", n));
 }
 
 /* Views into strings that stay on the stack. NULL: one is neither text nor number. */

@@ -5,6 +5,7 @@ import itertools
 import pathlib
 import random
 import signal
+import struct
 import threading
 import time
 
@@ -26,6 +27,13 @@ def fixture_node(request, nodes):
 
 def sha(text):
     return hashlib.sha1(text.encode()).hexdigest()
+
+
+def test_a_number_reaches_a_command_as_redis_writes_it():
+    numbers = (0.0, -0.0, 7.0, -1.5, 0.1, 2.0**53 + 2, 1e17 - 16, 16 - 1e17, 1e17, 2.0**63, 1e300)
+    script = "redis.call('SET', KEYS[1], (struct.unpack('d', ARGV[1]))) return redis.call('GET', KEYS[1])"
+    with start_moon() as node, node.client() as c:
+        assert [c.call("EVAL", script, 1, "n", struct.pack("d", n)) for n in numbers] == [b"%.17g" % n for n in numbers]
 
 
 def test_scripts_of_redis_py(node):
