@@ -156,6 +156,11 @@ void worker_look_at_cut(struct worker *w)
     if (shard_look_at_cut(&w->shard)) release(w);
 }
 
+void worker_settle_cut(void)
+{
+    wake_shards(journal_track_settle(node.track) & ~worker_holds(self));
+}
+
 void worker__log_moved(struct worker *w)
 {
     struct shard *s = &w->shard;

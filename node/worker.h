@@ -300,6 +300,8 @@ bool worker_is_held_up(const struct worker *w);
 /* Releases the replies that waited for the cut over the WALs, if the cut has advanced. The
  * caller must hold w's token. */
 void worker_look_at_cut(struct worker *w);
+/* Computes the cut after WALs were written with `tail.defers`. */
+void worker_settle_cut(void);
 
 /* Returns an id for a transaction that w coordinates (shard_tx_begin()). It is unique among the
  * ids in the WALs and those issued since startup. WAL positions already carry the generation, so

@@ -140,13 +140,17 @@ bool borrow__keep(struct worker *w)
 static void write_logs(struct worker *w)
 {
     assert_slow(!w->hold.on);
-    bool parts = false;
+    bool parts = false, several = (w->borrowed & (w->borrowed - 1)) != 0;
     dispatch_flush_feed();
     EACH_SHARD (i, w->borrowed) {
-        shard_end_iteration(&node.workers[i]->shard);
-        parts |= node.workers[i]->shard.tail.unfinished;
+        struct shard *s = &node.workers[i]->shard;
+        s->tail.defers = several;
+        shard_end_iteration(s);
+        s->tail.defers = false;
+        parts |= s->tail.unfinished;
     }
     if (w->shard.tail.unfinished) shard_end_iteration(&w->shard);
+    if (parts && several) worker_settle_cut();
     EACH_SHARD (i, (parts ? w->borrowed : 0) | shard_bit(w->index))
         worker_look_at_cut(node.workers[i]);
 }

@@ -4,7 +4,8 @@
  *
  * The cut (cut.c) is recomputed only when a report completes a transaction. Otherwise only the
  * reporting log can advance, and only up to its first stored part. When no transaction lacks a
- * part, the cut is simply the ends of the logs.
+ * part, the cut is simply the ends of the logs. A thread that writes several logs in a row defers
+ * the computation until the last, when it has usually become that simple case.
  *
  * The greatest cut only grows as the logs do, so parts that it has passed are forgotten. Waiting
  * is transitive: a complete transaction that follows an incomplete one in any of its logs is
@@ -42,6 +43,7 @@ struct journal_track {
     struct tx *tx; /* Open-addressing hash table by txid, at most half full. */
     uint32_t tx_cap, tx_count;
     uint32_t incomplete; /* Number of transactions that lack a part. */
+    bool is_stale;       /* A computation was deferred, so `cut` may not be the greatest. */
     struct journal_part *all;
     uint32_t all_cap;
 };
@@ -197,6 +199,7 @@ static bool add_part(struct journal_track *t, const struct journal_part *p)
 static void forget_all(struct journal_track *t)
 {
     assert(t->incomplete == 0);
+    t->is_stale = false;
     for (uint32_t l = 0; l < t->logs; l++)
         t->parts[l].count = 0;
     memset(t->tx, 0, t->tx_cap * sizeof *t->tx);
@@ -222,6 +225,7 @@ static void forget_passed(struct journal_track *t, uint32_t log)
 static void compute(struct journal_track *t)
 {
     uint32_t count = 0;
+    t->is_stale = false;
     for (uint32_t l = 0; l < t->logs; l++)
         count += t->parts[l].count;
     parts_room(&t->all, &t->all_cap, count);
@@ -264,11 +268,11 @@ static uint64_t publish_risen(struct journal_track *t, uint32_t log, const uint6
         if (t->cut[l] == before[l]) continue;
         wake |= publish(t, l, t->cut[l]) | UINT64_C(1) << l;
     }
-    return wake & ~(UINT64_C(1) << log);
+    return wake;
 }
 
 static uint64_t report(struct journal_track *t, uint32_t log, uint64_t end,
-                       const struct journal_part *part, uint32_t count)
+                       const struct journal_part *part, uint32_t count, bool defers)
 {
     uint64_t before[SHARDS_MAX];
     bool whole = false;
@@ -280,7 +284,8 @@ static uint64_t report(struct journal_track *t, uint32_t log, uint64_t end,
     uint64_t published = atomic_load_explicit(&t->shared.log[log].cut, memory_order_relaxed);
     if (end < published) end = published;
     if (end > t->end[log]) t->end[log] = end;
-    if (!whole) {
+    if (!whole || (defers && t->incomplete > 0)) {
+        t->is_stale |= whole;
         t->cut[log] = t->parts[log].count > 0 ? t->parts[log].part[0].lsn : t->end[log];
     } else if (t->incomplete > 0) {
         compute(t);
@@ -289,6 +294,20 @@ static uint64_t report(struct journal_track *t, uint32_t log, uint64_t end,
         forget_all(t);
     }
     return publish_risen(t, log, before);
+}
+
+uint64_t journal_track_settle(struct journal_track *t)
+{
+    uint64_t before[SHARDS_MAX] UNINITIALIZED, wake = 0;
+    lock(t);
+    if (t->is_stale) {
+        memcpy(before, t->cut, sizeof before);
+        compute(t);
+        wake = publish_risen(t, t->logs, before);
+        take_known(t);
+    }
+    unlock(t);
+    return wake;
 }
 
 /* ---- The tail: one log's tracking state, private to its shard's thread. */
@@ -343,7 +362,7 @@ static uint64_t report_parts(struct journal_tail *t, uint64_t safe)
     uint32_t n = 0;
     while (n < t->count && t->parts[n].lsn < safe)
         n++;
-    uint64_t wake = report(t->track, t->log, safe, t->parts, n);
+    uint64_t wake = report(t->track, t->log, safe, t->parts, n, t->defers);
     t->count -= n;
     if (n > 0) memmove(t->parts, t->parts + n, t->count * sizeof *t->parts);
     return wake;

@@ -47,18 +47,21 @@ void journal_track_watch(struct journal_track *t, uint64_t logs, uint32_t shard)
 /* Marks a log as unwritable, or clears the mark. A transaction whose part in such a log is
  * missing may never complete. Any thread may call it. */
 void journal_track_break(struct journal_track *t, uint32_t log, bool broken);
+/* Computes the cut if a tail has deferred that. Returns the shards to wake, as journal_tail_moved() does. */
+MUST_CHECK uint64_t journal_track_settle(struct journal_track *t);
 
 /* The tracking state of one log, private to its shard's thread. */
 struct journal_tail {
     struct journal_track *track; /* NULL if nothing is tracked. */
     const struct journal_track_shared *shared;
     uint32_t log;
-    bool unfinished;            /* The cut has not passed `newest`. */
-    bool unsettled;             /* The durable cut, which frames record, has not passed `newest`. */
-    uint64_t newest;            /* End of the newest part. */
-    uint64_t seen;              /* The published cut when the owner last read it. */
-    uint64_t known;             /* The durable cut, to be passed to journal_cut_known(). */
-    uint64_t synced;            /* The synced position last reported to the track. */
+    bool unfinished; /* The cut has not passed `newest`. */
+    bool unsettled;  /* The durable cut, which frames record, has not passed `newest`. */
+    bool defers;     /* More logs will report at once, and then journal_track_settle() is called. */
+    uint64_t newest; /* End of the newest part. */
+    uint64_t seen;   /* The published cut when the owner last read it. */
+    uint64_t known;  /* The durable cut, to be passed to journal_cut_known(). */
+    uint64_t synced; /* The synced position last reported to the track. */
     struct journal_part *parts; /* Parts that are appended but not yet reported. */
     uint32_t count, cap;
 };

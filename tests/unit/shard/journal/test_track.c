@@ -115,6 +115,29 @@ static void report(struct model *m, uint32_t log)
     }
 }
 
+/* Writes all of several logs in a row, as a thread that has borrowed their shards does. */
+static void report_together(struct model *m, uint64_t logs)
+{
+    uint64_t before[LOGS_MAX], want[LOGS_MAX], woken = logs;
+    for (uint32_t l = 0; l < m->logs; l++)
+        before[l] = cut_of(m, l);
+    for (uint32_t l = 0; l < m->logs; l++) {
+        struct model_log *r = &m->log[l];
+        if (logs >> l & 1) {
+            r->tail.defers = true;
+            woken |= journal_tail_moved(&r->tail, r->safe = r->lsn, r->synced);
+            r->tail.defers = false;
+        }
+        want[l] = r->safe;
+    }
+    woken |= journal_track_settle(m->track);
+    lower_to_cut(m, want);
+    for (uint32_t l = 0; l < m->logs; l++) {
+        if (m->log[l].tail.unfinished) assert_int_equal(cut_of(m, l), want[l]);
+        assert_true((woken >> l & 1) || cut_of(m, l) == before[l]);
+    }
+}
+
 /* ---- histories */
 
 struct open_tx {
@@ -132,7 +155,7 @@ static void run_history(uint64_t seed)
         uint32_t log = (uint32_t)rng_below(&rng, m->logs);
         struct model_log *l = &m->log[log];
         uint64_t end;
-        switch (rng_below(&rng, 6)) {
+        switch (rng_below(&rng, 7)) {
         case 0:
             append(m, log, 0, 0, 1 + rng_below(&rng, 50));
             break;
@@ -160,6 +183,9 @@ static void run_history(uint64_t seed)
         case 4:
             l->synced = l->safe;
             report(m, log);
+            break;
+        case 5:
+            report_together(m, rng_below(&rng, 1u << m->logs));
             break;
         default:
             (void)journal_tail_look(&l->tail);
