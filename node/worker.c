@@ -263,6 +263,7 @@ static void pass(void *ctx)
     if (unlikely(w->far_commit_waits != NULL)) commit_wait_look_at_output(w);
     dispatch_publish(w);
     flush_dirty(w);
+    w->shard.reactor.is_patient = w->conns_count == 0 && !w->shard.awaits_commit;
 }
 
 static bool pending(void *ctx)

@@ -75,9 +75,24 @@ void reactor_reclaim(struct reactor *r, enum reactor_token from)
         reactor_pause(&spins);
 }
 
+#define PATIENT_NAPS 4u
+#define PATIENT_NAP 25u /* 250 µs */
+
+/* A thread that nobody has woken and that has no clients is up only for a timer or a sync. So it
+ * lets a borrower finish its iteration, instead of spinning until it is cut short. */
+static bool reclaim_patiently(struct reactor *r)
+{
+    for (uint32_t i = 0; i < PATIENT_NAPS && atomic_load(&r->sleeping); i++) {
+        if (reactor__swap_token(r, TOKEN_FREE)) return true;
+        nap(PATIENT_NAP);
+    }
+    return false;
+}
+
 static void back(struct io_rest *rest)
 {
-    reactor_reclaim(container_of(rest, struct reactor, rest), TOKEN_FREE);
+    struct reactor *r = container_of(rest, struct reactor, rest);
+    if (!(r->is_patient && reclaim_patiently(r))) reactor_reclaim(r, TOKEN_FREE);
 }
 
 void reactor_yield(struct reactor *r)

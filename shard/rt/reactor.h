@@ -42,7 +42,8 @@ struct reactor {
     /* Its own thread waits for the token, so no other thread may take it. */
     atomic_bool reclaims;
     struct io_rest rest;
-    bool lendable; /* it leaves its token free in the kernel; set before it runs */
+    bool lendable;   /* it leaves its token free in the kernel; set before it runs */
+    bool is_patient; /* Its thread has no clients. Only that thread uses this. */
     atomic_bool stop;
     bool tasks_ran; /* in the last turn: what they answered leaves with the next pass */
     uint64_t turns, sleeps, wakes_sent; /* others read them with stat_get() */
