@@ -1,19 +1,16 @@
 #!/usr/bin/env python3
-"""Server CPU for the work of the job queues in tests/clients, logs on: the peers, and Moon on 1, 2 and 16 shards.
+"""Server CPU for a job of BullMQ, asynq and Sidekiq, under `appendfsync everysec`: the peers, and Moon on 1, 2 and 16 shards.
 
-    tests/bench/queues.py [--rounds 5] [QUEUE…]
+    tests/bench/queues.py [--rounds 3] [--jobs 10000] [QUEUE…]
 
-Each program runs once to warm the server up, and is then measured. The programs mostly wait, and a node spends some CPU on its
-timers meanwhile, whatever the number of jobs. The last two columns leave out what the node uses in an equally long idle time.
-
-The first run builds the programs, as tests/clients does. MOON_REFERENCE_BIN is as for bench.py.
+A job is added, fetched and finished. A tenth as many jobs warm the server up first. The first run builds the programs, as
+tests/clients does. MOON_REFERENCE_BIN is as for bench.py.
 """
 import argparse
 import os
 import subprocess
 import sys
 import tempfile
-import time
 from statistics import median
 
 from rows import PERSISTENCE
@@ -23,41 +20,40 @@ TESTS = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 sys.path += [TESTS, os.path.join(TESTS, "clients")]
 from built import command  # noqa: E402
 
-QUEUES = {"bullmq": ("node", "frameworks.mjs"), "asynq": ("go", "bin/frameworks"), "sidekiq": ("ruby", "sidekiq_work.rb")}
+QUEUES = {"bullmq": ("node", "bullmq_load.mjs"), "asynq": ("go", "bin/asynqload"), "sidekiq": ("ruby", "sidekiq_load.rb")}
 SHARDS = (1, 2, 16)
-IDLE_SECONDS = 3
 
 
-def cpu_ms(queue, binary, *settings):
-    """Returns the server's CPU time for one run of the program: all of it, and without the idle node's share."""
+def run_jobs(queue, server, jobs):
     argv, cwd = command(*QUEUES[queue])
+    subprocess.run([*argv, str(server.port), str(jobs)], cwd=cwd, check=True, timeout=300)
+
+
+def job_us(queue, jobs, binary, *settings):
     with tempfile.TemporaryDirectory() as folder:
         server = Server("", binary, folder + "/data", os.sched_getaffinity(0), [*PERSISTENCE["everysec"], *settings]).start()
         try:
-            for _ in range(2):
-                before, begun = server.cpu_us(), time.monotonic()
-                subprocess.run([*argv, str(server.port), "0", "0", folder, queue], cwd=cwd, stdout=subprocess.DEVNULL, check=True, timeout=300)
-            used, seconds = server.cpu_us() - before, time.monotonic() - begun
-            time.sleep(1)  # The last writes are synced.
+            run_jobs(queue, server, jobs // 10)
             before = server.cpu_us()
-            time.sleep(IDLE_SECONDS)
-            return used / 1000, (used - (server.cpu_us() - before) * seconds / IDLE_SECONDS) / 1000
+            run_jobs(queue, server, jobs)
+            return (server.cpu_us() - before) / jobs
         finally:
             server.stop()
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--jobs", type=int, default=10_000)
     parser.add_argument("queues", nargs="*", default=list(QUEUES))
     options = parser.parse_args()
     moon, peers = binaries()[0], find_references(os.path.dirname(TESTS))
-    print(f"{'queue':8} {'ms peer':>8} {'ms Moon':>8}  over one shard (target ≤ 1.2): 2, 16 shards; without idle time: 2, 16 shards")
+    print("µs a job   best peer   1 shard  2 shards 16 shards   over one shard (target ≤ 1.2)")
     for queue in options.queues:
-        rounds = [[min(cpu_ms(queue, peer) for peer in peers), *(cpu_ms(queue, moon, "--shards", str(n)) for n in SHARDS)]
-                  for _ in range(options.rounds)]
-        print(f"{queue:8}", *(f"{median(r[i][0] for r in rounds):8.0f}" for i in (0, 1)),
-              *(f"{median(r[i][k] / r[1][k] for r in rounds):6.2f}" for k in (0, 1) for i in (2, 3)), flush=True)
+        rounds = [[min(job_us(queue, options.jobs, peer) for peer in peers),
+                   *(job_us(queue, options.jobs, moon, "--shards", str(shards)) for shards in SHARDS)] for _ in range(options.rounds)]
+        print(f"{queue:10}", *(f"{median(column):9.0f}" for column in zip(*rounds)), " ",
+              *(f"{median(each[i] / each[1] for each in rounds):5.2f}" for i in (2, 3)), flush=True)
 
 
 if __name__ == "__main__":
