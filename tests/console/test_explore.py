@@ -144,6 +144,8 @@ def test_the_console_completes_keys_indexes_and_cypher(ui, db):
                          ('GRAPH.QUERY sky "MATCH (n:Pl', 'GRAPH.QUERY sky "MATCH (n:Planet')]:
         editor.fill("")
         editor.press_sequentially(typed)
+        editor.press("Tab")
+        expect(editor).to_be_focused()
         until(lambda: editor.press("Tab") or editor.inner_text() == whole, pause=0.3)  # noqa: B023
     expect(editor.locator(".token-label")).to_have_text(":Planet")
 

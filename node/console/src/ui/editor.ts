@@ -1,5 +1,11 @@
 // CodeMirror with colours and completion, for commands and for Cypher.
-import { acceptCompletion, autocompletion, type CompletionSource, moveCompletionSelection } from "@codemirror/autocomplete";
+import {
+  acceptCompletion,
+  autocompletion,
+  type CompletionSource,
+  completionStatus,
+  moveCompletionSelection,
+} from "@codemirror/autocomplete";
 import { history, historyKeymap, insertNewline, standardKeymap } from "@codemirror/commands";
 import { Decoration, EditorView, type KeyBinding, keymap, placeholder } from "@codemirror/view";
 
@@ -41,7 +47,9 @@ export function createEditor(parent: HTMLElement, options: Options): EditorView 
     options.onRun();
     return true;
   };
-  const acceptFirst = (view: EditorView) => acceptCompletion(view) || (moveCompletionSelection(true)(view) && acceptCompletion(view));
+  // While the options are still being fetched, Tab must not move the focus out of the editor.
+  const acceptFirst = (view: EditorView) =>
+    acceptCompletion(view) || (moveCompletionSelection(true)(view) && acceptCompletion(view)) || completionStatus(view.state) !== null;
   const mark = ({ from, to, kind }: Token) => Decoration.mark({ class: `token-${kind}` }).range(from, to);
   return new EditorView({
     parent,
