@@ -75,8 +75,11 @@ static void keep_field(struct buf *fields, struct bytes field)
 static void take_history(struct load *l, const struct wal_record *u, struct bytes field)
 {
     int64_t ms;
-    if (u->kind == HISTORY_SLOT && u->argc == 1 && num_parse_i64(u->args[0], &ms))
-        l->slot_horizon_ms[u->slot] = ms == INT64_MAX ? now_ms() : ms;
+    if (u->kind == HISTORY_SLOT && u->argc == 1 && num_parse_i64(u->args[0], &ms)) {
+        if (ms == INT64_MAX) ms = now_ms();
+        /* A slot that moves key by key is in two parts. */
+        if (ms > l->slot_horizon_ms[u->slot]) l->slot_horizon_ms[u->slot] = ms;
+    }
     if (u->kind != HISTORY_ENTRY || u->argc != 2 || !begins_with(u->args[0], l->prefix)) return;
     (void)fwrite(&field.len, sizeof field.len, 1, l->spool);
     (void)fwrite(field.data, 1, field.len, l->spool);

@@ -7,6 +7,8 @@
 #include "node/migration/migration.h"
 #include "shard/exec/replay.h"
 
+#define CLOCK_SKEW_MS_MAX (INT64_C(86400) * 1000)
+
 /* This WAL record has no key, so the command's key only names the slot. */
 static void apply_slot_horizon(struct exec *x)
 {
@@ -15,7 +17,7 @@ static void apply_slot_horizon(struct exec *x)
         exec_reply_arity(x);
         return;
     }
-    if (!exec_arg_range(x, 4, 0, INT64_MAX - 1, NULL, &ms)) return;
+    if (!exec_arg_range(x, 4, 0, x->now_ms + CLOCK_SKEW_MS_MAX, NULL, &ms)) return;
     temporal_raise_slot_horizon(x->shard, slot_of_key(x->argv[1]), ms);
     reply_ok(x->reply);
 }

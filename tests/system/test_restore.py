@@ -545,7 +545,7 @@ def test_commands_of_backups_refuse_nonsense():
         for words in (("BACKUP.READ", 1, 0, 7, 10**6, 10**18), ("BACKUP.READ", 99, 0, 0, 100, 10**18), ("BACKUP.READ", 1, 999, 0, 1, 1), ("BACKUP.STATE", -1),
                       ("BACKUP.HOLD", 1, 10**9), ("BACKUP.HOLD", 1, 1, *range(99)), ("BACKUP.APPLY", "k", 0, 9), ("BACKUP.APPLY", "k", 9, 2, "short"),
                       ("BACKUP.APPLY", "k", 0, 19, "\x06", "junk"), ("BACKUP.APPLY", "new", 0, 19, "", "junk"), ("BACKUP.HORIZON", "none", 0),
-                      *(("BACKUP.APPLY", "k", 9, 4, *horizon) for horizon in ((), (-1,), (2**63 - 1,), (1, 2))),
+                      *(("BACKUP.APPLY", "k", 9, 4, *horizon) for horizon in ((), (-1,), (2**60,), (1, 2))),
                       ("BACKUP.LOAD", "new", "", b"\0\1v", "odd"), ("BACKUP.LOAD", "new", -1, b"\0\1v"), ("BACKUP.LOAD", "new", "", ""),
                       *(("BACKUP.LOAD", "new", expiry, value) for expiry in ("", 2**60) for value in (b"\0\2v", b"\0\1vv", b"\2\0", b"\xee"))):
             with pytest.raises(ReplyError):
