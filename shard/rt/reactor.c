@@ -78,7 +78,7 @@ void reactor_reclaim(struct reactor *r, enum reactor_token from)
 #define PATIENT_NAPS 4u
 #define PATIENT_NAP 25u /* 250 µs */
 
-/* A thread that nobody has woken and that has no clients is up only for a timer or a sync. So it
+/* A thread that nobody has woken and that has no clients has nothing urgent to do. So it
  * lets a borrower finish its iteration, instead of spinning until it is cut short. */
 static bool reclaim_patiently(struct reactor *r)
 {
@@ -195,6 +195,7 @@ static uint32_t sleep_turn(struct reactor *r)
     }
     atomic_store_explicit(&r->sleeping, true, memory_order_seq_cst);
     bool stay = work_waits(r) || atomic_load_explicit(&r->stop, memory_order_seq_cst);
+    if (stay) atomic_store_explicit(&r->sleeping, false, memory_order_relaxed);
     uint32_t count = turn_lending(r, stay ? 0 : bound_us);
     atomic_store_explicit(&r->sleeping, false, memory_order_relaxed);
     if (!stay) stat_bump(&r->sleeps, 1);
