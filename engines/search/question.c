@@ -31,10 +31,12 @@ uint32_t question_first_args(struct bytes question, struct bytes *args_out, uint
 {
     if (question.len < 2) return 0;
     struct reader rest = {question.data + 2, question.data + question.len};
-    uint32_t count = read_u32(&rest);
+    /* These two begin with the index, and the others with the command's name. */
+    uint32_t first = question.data[0] == ASK_LOOKUP || question.data[0] == ASK_JUDGE;
+    uint32_t count = first + read_u32(&rest);
     if (count > count_max) count = count_max;
     for (uint32_t i = 0; i < count; i++)
-        args_out[i] = read_bytes(&rest);
+        args_out[i] = i < first ? BYTES_LIT("") : read_bytes(&rest);
     return count;
 }
 

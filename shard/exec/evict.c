@@ -45,9 +45,9 @@
 #define POOL_MAX 16u
 /* Keys evicted between two readings of the clock. */
 #define KEYS_PER_STEP 8u
-/* The longest time that one write spends on eviction, whatever the debt. */
+/* The time that one write spends on eviction at most, whatever the debt. */
 #define PAY_NS_MAX 10000000u
-/* A step that takes longer has waited for a CPU, which does not count against that time. */
+/* Each step counts as at most this much of that time, because a longer one has usually waited for a CPU. */
 #define STEP_NS_MAX 1000000u
 /* Give up for now after this many failed samplings, when keys are locked or hard to find. */
 #define TRIES_MAX 8u
