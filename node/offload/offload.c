@@ -110,16 +110,48 @@ static void survey_key(struct conn *c, struct survey *s, const struct db_key *ke
     add_to_claim(s, shard, key);
 }
 
-struct named_keys {
+/* The request is checked again when its turn comes. */
+static void look_again(const struct survey *s)
+{
+    struct client *client = s->client;
+    if (client->put_off == 0 || s->request < client->put_off) client->put_off = s->request;
+}
+
+struct sort_survey {
+    struct sort_ahead ahead;
     struct survey *survey;
     uint8_t db;
+    bool met_cold;
 };
 
-static void survey_name(void *ctx, struct bytes name)
+static const struct record *peek_for_sort(struct sort_ahead *ahead, struct bytes name)
 {
-    const struct named_keys *n = ctx;
-    struct db_key key = db_key(n->db, name);
-    survey_key(n->survey->client->conn, n->survey, &key, true);
+    struct sort_survey *sort = container_of(ahead, struct sort_survey, ahead);
+    struct conn *c = sort->survey->client->conn;
+    struct db_key key = db_key(sort->db, name);
+    uint32_t shard = slot_shard(key.slot, c->worker->shard.count);
+    survey_key(c, sort->survey, &key, true);
+    if (shard == c->worker->index || borrow__take(c->worker, shard)) {
+        const struct record *r = db_peek(node.workers[shard]->shard.ks, &key);
+        if (r == NULL || !record_is_cold(r)) return r;
+        sort->met_cold = true;
+    }
+    ahead->has_missed = true;
+    return NULL;
+}
+
+static void survey_sort(struct survey *s, const struct request *rq, uint8_t db,
+                        const struct record *r)
+{
+    struct worker *w = s->client->conn->worker;
+    struct sort_survey sort = {.ahead = {.peek = peek_for_sort,
+                                         .arena = &w->args,
+                                         .now_ms = reactor_now_ms(&w->shard.reactor)},
+                               .survey = s,
+                               .db = db};
+    sort_look_ahead(rq->argv, rq->argc, r, &sort.ahead);
+    /* A shard that is running may stay so, and is not waited for. */
+    if (sort.ahead.is_unfinished && sort.met_cold) look_again(s);
 }
 
 /* Looks for the keys that a value names: those of SORT's patterns, and the other end of a
@@ -132,17 +164,18 @@ static void survey_named_keys(struct survey *s, const struct request *rq, const 
     uint32_t shard = slot_shard(key->slot, w->shard.count);
     if (shard != w->index && !borrow__take(w, shard)) return;
     const struct record *r = db_peek(node.workers[shard]->shard.ks, key);
-    struct named_keys named = {s, key->db};
     struct bytes name;
     if (r == NULL) return;
     if (record_is_cold(r)) {
-        if (client->put_off == 0 || s->request < client->put_off) client->put_off = s->request;
+        look_again(s);
     } else if (!(rq->spec->flags & CMD_LINKED)) {
-        sort_each_name(rq->argv, rq->argc, r, &w->args, survey_name, &named);
+        survey_sort(s, rq, key->db, r);
     } else if (record_is_engine(r) && engine_value_of(r)->type->link != NULL) {
         const struct engine_value *v = engine_value_of(r);
-        for (uint32_t i = 0; v->type->link(v, i, &name); i++)
-            survey_name(&named, scope_add(scope_of(key->name), name, &w->args));
+        for (uint32_t i = 0; v->type->link(v, i, &name); i++) {
+            struct db_key other = db_key(key->db, scope_add(scope_of(key->name), name, &w->args));
+            survey_key(client->conn, s, &other, true);
+        }
     }
 }
 

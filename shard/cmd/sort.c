@@ -22,6 +22,7 @@ struct sort {
     uint32_t first_get,
         gets; /* gets: how many GET there are; first_get: argv from where to look for them */
     uint32_t store_arg;
+    struct sort_ahead *ahead; /* NULL unless this is a look ahead. */
 };
 
 struct item {
@@ -173,15 +174,16 @@ static struct bytes name_of(struct exec *x, struct bytes pattern, struct bytes e
 }
 
 /* A view that lasts as long as nothing changes, or lies in tmp. False: there is none. */
-static bool value_of(struct exec *x, struct bytes pattern, struct bytes element,
+static bool value_of(const struct sort *s, struct bytes pattern, struct bytes element,
                      char tmp[NUM_I64_TEXT_MAX], struct bytes *out)
 {
+    struct exec *x = s->x;
     struct bytes field;
     *out = element;
     if (bytes_equal(pattern, BYTES_LIT("#"))) return true;
     if (!is_pattern(pattern)) return false;
     struct bytes name = name_of(x, pattern, element, &field);
-    const struct record *r = exec_read(x, name);
+    const struct record *r = s->ahead != NULL ? s->ahead->peek(s->ahead, name) : exec_read(x, name);
     if (r == NULL) return false;
     if (field.data != NULL)
         return record_type(r) == VALUE_HASH && hash_get(r, field, tmp, out) &&
@@ -268,36 +270,6 @@ static void take(const struct sort *s, struct items *to, const struct record *r)
         take_zset(to, r, first, descending);
 }
 
-/* ---- the keys that it will read */
-
-bool sort_has_patterns(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc)
-{
-    for (uint32_t i = 3; spec->any_key == any_key && i < argc; i++)
-        if (is_pattern(argv[i])) return true;
-    return false;
-}
-
-void sort_each_name(const struct bytes *argv, uint32_t argc, const struct record *r,
-                    struct arena *arena, void (*each)(void *ctx, struct bytes name), void *ctx)
-{
-    enum value_type type = record_type(r);
-    if (type != VALUE_LIST && type != VALUE_SET && type != VALUE_ZSET) return;
-    struct exec x = {.scratch = arena};
-    struct items items = {.x = &x};
-    struct bytes field;
-    bool is_limited = false;
-    char what;
-    take(&(struct sort){.x = &x}, &items, r);
-    for (uint32_t i = 2; i < argc; i += 1 + option_args(argv, argc, i, &what))
-        is_limited |= bytes_is(argv[i], "LIMIT");
-    for (uint32_t i = 2, args; i < argc; i += 1 + args) {
-        args = option_args(argv, argc, i, &what);
-        if (!(what == 'B' || (what == 'G' && !is_limited)) || !is_pattern(argv[i + 1])) continue;
-        for (uint64_t k = 0; k < items.count; k++)
-            each(ctx, name_of(&x, argv[i + 1], items.at[k].element, &field));
-    }
-}
-
 /* ---- order */
 
 /* False: it is no number. */
@@ -319,7 +291,7 @@ static bool weigh(struct sort *s, struct items *items)
         struct item *item = &items->at[i];
         struct bytes v = item->element;
         char tmp[NUM_I64_TEXT_MAX];
-        bool there = s->by.data == NULL || value_of(x, s->by, item->element, tmp, &v);
+        bool there = s->by.data == NULL || value_of(s, s->by, item->element, tmp, &v);
         if (s->alpha) {
             item->text = !there                           ? bytes_view(NULL, 0)
                          : v.data == (const uint8_t *)tmp ? copy(x, v)
@@ -359,14 +331,15 @@ static void turn(struct items *items)
     }
 }
 
-/* False: replied. */
-static bool arrange(struct sort *s, struct items *items)
+/* Sorts weighed items, and keeps the part that LIMIT leaves. */
+static void arrange(const struct sort *s, struct items *items)
 {
-    if (s->as_they_come || items->count == 0) return true;
-    if (!weigh(s, items)) return false;
+    uint64_t first;
+    if (items->count == 0) return;
     qsort(items->at, items->count, sizeof *items->at, s->alpha ? by_text : by_number);
     if (s->descending) turn(items);
-    return true;
+    items->count = window(s, items->count, &first);
+    if (items->count > 0) items->at += first;
 }
 
 /* ---- answering: the elements, or for each what the GETs name */
@@ -410,7 +383,7 @@ static void put_item(const struct sort *s, struct sink *to, const struct item *i
         char tmp[NUM_I64_TEXT_MAX];
         struct bytes v;
         uint32_t pattern = next_get(to->x, i);
-        bool there = value_of(to->x, to->x->argv[pattern], item->element, tmp, &v);
+        bool there = value_of(s, to->x->argv[pattern], item->element, tmp, &v);
         put(to, there, v, tmp);
         i = pattern + 1;
     }
@@ -451,6 +424,16 @@ static bool is_sortable(const struct record *r)
     return t == VALUE_LIST || t == VALUE_SET || t == VALUE_ZSET;
 }
 
+/* A set has no order to store, or for a script to rely on. */
+static void give_set_an_order(struct sort *s, const struct record *r)
+{
+    if (!s->as_they_come || r == NULL || record_type(r) != VALUE_SET) return;
+    if (s->store_arg == 0 && !s->x->in_script) return;
+    s->as_they_come = false;
+    s->alpha = true;
+    s->by = bytes_view(NULL, 0);
+}
+
 static void sort(struct exec *x, bool stores)
 {
     struct sort s = {.x = x, .count = -1};
@@ -460,21 +443,59 @@ static void sort(struct exec *x, bool stores)
         reply_error(x->reply, ERR_WRONGTYPE);
         return;
     }
-    if (s.as_they_come && (s.store_arg != 0 || x->in_script) && r != NULL &&
-        record_type(r) == VALUE_SET) {
-        s.as_they_come = false; /* a set has no order to store, or for a script to rely on */
-        s.alpha = true;
-        s.by = bytes_view(NULL, 0);
-    }
     struct items items = {.x = x};
+    give_set_an_order(&s, r);
     take(&s, &items, r);
-    if (!arrange(&s, &items)) return;
     if (!s.as_they_come) {
-        uint64_t first;
-        items.count = window(&s, items.count, &first);
-        if (items.count > 0) items.at += first;
+        if (!weigh(&s, &items)) return;
+        arrange(&s, &items);
     }
     answer(&s, &items);
+}
+
+/* ---- Looking ahead for the keys that it will read */
+
+bool sort_has_patterns(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc)
+{
+    for (uint32_t i = 3; spec->any_key == any_key && i < argc; i++)
+        if (is_pattern(argv[i])) return true;
+    return false;
+}
+
+static void look_ahead(struct sort *s, const struct record *r)
+{
+    struct items items = {.x = s->x};
+    uint64_t first;
+    give_set_an_order(s, r);
+    take(s, &items, r);
+    if (!s->as_they_come && !weigh(s, &items)) return;
+    if (!s->as_they_come && s->gets > 0 && window(s, items.count, &first) < items.count) {
+        s->ahead->is_unfinished = s->ahead->has_missed;
+        if (s->ahead->is_unfinished) return;
+        arrange(s, &items);
+    }
+    for (uint32_t n = 0, i = s->first_get; n < s->gets; n++, i++) {
+        char tmp[NUM_I64_TEXT_MAX];
+        struct bytes v;
+        i = next_get(s->x, i);
+        for (uint64_t k = 0; k < items.count; k++)
+            (void)value_of(s, s->x->argv[i], items.at[k].element, tmp, &v);
+    }
+}
+
+void sort_look_ahead(const struct bytes *argv, uint32_t argc, const struct record *r,
+                     struct sort_ahead *ahead)
+{
+    struct buf errors = {.tag = MEM_REPLY};
+    struct reply unsent = {.out = &errors, .proto = 2};
+    struct exec x = {.argv = argv,
+                     .argc = argc,
+                     .reply = &unsent,
+                     .scratch = ahead->arena,
+                     .now_ms = ahead->now_ms};
+    struct sort s = {.x = &x, .count = -1, .ahead = ahead};
+    if (is_sortable(r) && parse(&s, true)) look_ahead(&s, r);
+    buf_free(&errors);
 }
 
 static void run_sort(struct exec *x)

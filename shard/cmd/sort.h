@@ -8,9 +8,19 @@
 #include "shard/types/record.h"
 
 bool sort_has_patterns(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc);
-/* Calls `each` with the names that BY and GET make of the elements of r. With LIMIT, those of GET
- * are left out, because few of them are read. The names lie in the arena. */
-void sort_each_name(const struct bytes *argv, uint32_t argc, const struct record *r,
-                    struct arena *arena, void (*each)(void *ctx, struct bytes name), void *ctx);
+
+struct sort_ahead {
+    /* Returns the resident record of a key, or NULL. It sets has_missed if a value may exist that it
+     * cannot show. */
+    const struct record *(*peek)(struct sort_ahead *ahead, struct bytes name);
+    struct arena *arena; /* The names are allocated here. */
+    int64_t now_ms;
+    bool has_missed;
+    /* Which keys GET reads depends on values of BY that were missed, so look again later. */
+    bool is_unfinished;
+};
+/* Calls `peek` with the names that BY and GET make of the elements of r. It changes nothing. */
+void sort_look_ahead(const struct bytes *argv, uint32_t argc, const struct record *r,
+                     struct sort_ahead *ahead);
 
 #endif

@@ -377,6 +377,18 @@ def test_keys_that_a_value_names_do_not_block_the_shard():
         assert count(c, "blocking_loads") == blocking
 
 
+@pytest.mark.parametrize("order, first, weights", [(["BY", "weight*"], 194, 200), (["DESC"], 194, 0), (["BY", "nosort"], 5, 0)])
+def test_a_page_of_sort_loads_only_its_values_and_does_not_block(order, first, weights):
+    with start_moon(args=ALL_COLD) as node, node.client() as c:
+        fill(c, range(200))
+        c.pipeline([["SET", f"weight{i}", f"{-i:0100}"] for i in range(200)] + [["RPUSH", "list", *range(200)]])
+        until_cold(c, "list", *keys(200), *(f"weight{i}" for i in range(200)))
+        before = [count(c, name) for name in ("blocking_loads", "loads")]
+        page = range(first, first + 3) if "nosort" in order else range(first, first - 3, -1)
+        assert c.call("SORT", "list", *order, "LIMIT", 5, 3, "GET", "k*") == [value(f"{i} 0") for i in page]
+        assert [count(c, name) for name in ("blocking_loads", "loads")] == [before[0], before[1] + 1 + weights + 3]
+
+
 def test_search_over_cold_hashes(c):
     for i in range(20):
         c.call("HSET", f"k{i}", "n", i, "v", struct.pack("2f", i, 1))
