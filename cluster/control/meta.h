@@ -23,7 +23,8 @@ enum meta_message_type {
     META_BROADCAST = 13,   /* Part of a batch of published messages. The body is a Piece message. */
     META_ASK_APPLIED = 40, /* This and the next type belong to node/catalog/log.c. */
     META_HAS_APPLIED = 41,
-    META_SENTINEL = 42, /* No body. Clients are using the sender as a sentinel. */
+    META_SENTINEL = 42,    /* No body. Clients are using the sender as a sentinel. */
+    META_IS_APPLYING = 43, /* No body. The sender is still applying what it was asked about. */
 };
 enum health_message_type {
     HEALTH_STATUS = 1,

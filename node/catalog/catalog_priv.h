@@ -123,6 +123,7 @@ struct progress {
     struct topo_cluster_id cluster;
     uint64_t node, data;
     bool data_failed;
+    bool data_waits; /* The node may not write for now, so it applies no data. */
 };
 void log__tell_progress(const struct progress *progress);
 void log__set_keys(const struct bus_keys *keys);

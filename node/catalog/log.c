@@ -9,8 +9,9 @@
 #include "node/cluster/bus.h"
 
 #define ASK_AGAIN_MS 250u
-#define CONFIRM_MS 3000u /* The reply stops waiting for a silent node after this long. */
-/* Replaces CONFIRM_MS for a change that deletes keys, which takes longer. */
+#define CONFIRM_MS 3000u       /* The reply stops waiting for a silent node after this long. */
+#define CONFIRM_SLOW_MS 20000u /* It waits this long for one that says that it is applying. */
+/* Replaces both for a change that deletes keys, which takes longer. */
 #define CONFIRM_DELETE_MS 60000u
 
 /* ---- Copying the definitions out of the topology. */
@@ -96,12 +97,18 @@ static struct {
     struct topo_id missing; /* A primary that has not confirmed deleting its keys. */
     /* The deadline for confirmations (0 until the entry is applied), and when to ask again. */
     uint64_t until_ms, ask_at_ms;
+    uint64_t latest_ms; /* A slow node can put the deadline off until then. */
 } run = {.awaited.tag = MEM_CLUSTER};
 
 static bool has_applied(uint64_t generation, bool is_data)
 {
     return topo_cluster_equal(own.cluster, newest->cluster) &&
            (is_data ? own.data : own.node) >= generation;
+}
+
+static bool is_applying(uint64_t generation, bool is_data)
+{
+    return !has_applied(generation, is_data) && !(is_data && own.data_waits);
 }
 
 static void send_message(struct loop *l, struct topo_id to, uint8_t type, uint64_t generation,
@@ -126,13 +133,16 @@ static void answer_questions(struct loop *l)
     questions.len = kept * sizeof *all;
 }
 
-/* Stores a question. It replaces any earlier one from the same node. */
-static void take_question(struct question q)
+/* Stores a question. It replaces any earlier one from the same node, which then hears that this
+ * one is slow and not silent. */
+static void take_question(struct loop *l, struct question q)
 {
     struct question *all = (void *)questions.data;
     for (size_t i = 0; i < questions.len / sizeof q; i++) {
         if (!topo_id_equal(all[i].node, q.node)) continue;
         all[i] = q;
+        if (is_applying(q.generation, q.is_data) && loop_link(l, q.node))
+            (void)bus_send(loop_bus(l), q.node, BUS_META, META_IS_APPLYING, BYTES_LIT(""));
         return;
     }
     buf_add(&questions, &q, sizeof q);
@@ -179,6 +189,13 @@ static void take_answer(struct loop *l, struct topo_id from, bool failed)
         if (topo_id_equal(all[i], from)) stop_awaiting(l, i, !failed);
 }
 
+static void wait_longer(struct loop *l)
+{
+    uint64_t until_ms = loop_now_ms(l) + CONFIRM_MS;
+    if (until_ms > run.latest_ms) until_ms = run.latest_ms;
+    if (run.until_ms != 0 && until_ms > run.until_ms) run.until_ms = until_ms;
+}
+
 static void ask_nodes(struct loop *l)
 {
     const struct proposal *p = run.proposal;
@@ -190,6 +207,8 @@ static void ask_nodes(struct loop *l)
             stop_awaiting(l, i, false);
         else if (!topo_id_equal(all[i], ctl_me(loop_ctl(l))))
             send_message(l, all[i], META_ASK_APPLIED, p->generation, p->is_data);
+        else if (is_applying(p->generation, p->is_data))
+            wait_longer(l);
     }
 }
 
@@ -218,6 +237,7 @@ static void begin_confirming(struct loop *l)
         buf_add(&run.awaited, &topology_node_at(t, i)->info.id, sizeof(struct topo_id));
     run.missing = (struct topo_id){{0}};
     run.ask_at_ms = 0;
+    run.latest_ms = loop_now_ms(l) + CONFIRM_SLOW_MS;
     run.until_ms = loop_now_ms(l) + (run.proposal->destroys ? CONFIRM_DELETE_MS : CONFIRM_MS);
 }
 
@@ -368,12 +388,16 @@ static bool on_message(struct loop *l, const struct bus_node *from, uint16_t cha
                        struct bytes body)
 {
     uint64_t generation;
+    if (channel == BUS_META && type == META_IS_APPLYING) {
+        wait_longer(l);
+        return true;
+    }
     if (channel != BUS_META || (type != META_ASK_APPLIED && type != META_HAS_APPLIED) ||
         body.len != MESSAGE_BYTES)
         return false;
     memcpy(&generation, body.data, sizeof generation);
     if (type == META_ASK_APPLIED)
-        take_question((struct question){from->id, generation, body.data[8] != 0});
+        take_question(l, (struct question){from->id, generation, body.data[8] != 0});
     else if (run.until_ms != 0 && generation >= run.proposal->generation)
         take_answer(l, from->id, body.data[8] != 0);
     return true;

@@ -112,7 +112,8 @@ static void catch_up(struct worker *w)
                      memory__has_merged(MERGED_DATA) && !now.data_failed &&
                      now.node == want->generation && now.data == want->generation;
     cluster_definitions.pending = !has_caught_up || fails;
-    if (now.node == told.node && now.data == told.data && now.data_failed == told.data_failed)
+    if (now.node == told.node && now.data == told.data && now.data_failed == told.data_failed &&
+        now.data_waits == told.data_waits)
         return;
     told = now;
     log__tell_progress(&told);

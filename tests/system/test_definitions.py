@@ -4,13 +4,14 @@ import os
 import random
 import shutil
 import signal
+import time
 
 import pytest
 
 from moonlib.cluster import Cluster, soon, start_cluster
 from moonlib.definitions import all_agree, defined, draw_definition, is_ready, library, moonctl
 from moonlib.groups import hand_over, in_sync
-from moonlib.resp import Disconnected, ReplyError
+from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import ROOT, start_moon
 from moonlib.setups import FULL
 from moonlib.together import together, until
@@ -207,6 +208,17 @@ def test_a_frozen_node_delays_a_change_but_does_not_stop_it():
         node.call("FUNCTION", "LOAD", library("one"))
         frozen.signal(signal.SIGCONT)
         assert len(all_agree(cluster.nodes)["libraries"]) == 1
+
+
+def test_a_busy_node_is_waited_for_longer_than_a_silent_one():
+    with start_cluster(primaries=2, shards=1, args=["--enable-debug-command", "yes"]) as cluster:
+        node, busy = cluster.primaries
+        with busy.client() as sleeper:
+            began = time.monotonic()
+            sleeper.send(encode(("DEBUG", "SLEEP", 4.5)))
+            assert node.call("FT.DICTADD", "words", "ant") == 1
+            assert time.monotonic() - began >= 4.5
+        assert busy.call("FT.DICTDUMP", "words") == [b"ant"]
 
 
 @pytest.mark.full
