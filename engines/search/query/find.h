@@ -200,6 +200,9 @@ struct asking {
     struct order order;
     struct hits hits; /* those of the reply */
     struct kept_parts parts;
+    uint32_t loaded;      /* The fields of so many hits have been asked for. */
+    struct loaded *loads; /* The answers in which those fields lie, the latest first. */
+    struct bytes *fields; /* By hit, once all are loaded. */
     /* These two are kept only for `then`. Versions are by part, or NULL if an older node sent none. */
     struct bytes question;
     struct versions *versions;

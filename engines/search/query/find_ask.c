@@ -7,8 +7,26 @@
 #include "engines/search/query/hybrid.h"
 #include "shard/base/limits.h"
 
+#define LOADED_AT_ONCE 4096u /* The fields of so many hits are asked for in one question. */
+#define FREED_HITS 32768u    /* The memory of more takes several slices to give back. */
+
+struct loaded {
+    struct loaded *next;
+    struct kept_parts parts;
+};
+
+static void free_loads(struct asking *a)
+{
+    for (; a->loads != NULL; a->loads = a->loads->next, pace()) {
+        kept_parts_discard(&a->loads->parts);
+        kept_parts_free(&a->loads->parts);
+    }
+    a->loaded = 0;
+}
+
 void asking_free(struct asking *a)
 {
+    free_loads(a);
     if (a->hybrid != NULL) hybrid_free(a->hybrid);
     hits_free(&a->hits);
     kept_parts_free(&a->parts);
@@ -228,6 +246,7 @@ static void write_long(void *long_reply)
     write_found(&(struct call){.reply = &reply}, l->asking, l->fields);
     paced_discard(l->asking->hits.v, l->asking->hits.cap * sizeof *l->asking->hits.v);
     kept_parts_discard(&l->asking->parts);
+    free_loads(l->asking);
 }
 
 static void send_long(struct call *c, void *long_reply)
@@ -237,13 +256,16 @@ static void send_long(struct call *c, void *long_reply)
     asking_free(l->asking);
 }
 
-#define FREED_HITS 32768u /* The memory of more takes several slices to give back. */
+/* True if there are or were many hits. The reply is then written after the join has returned. */
+static bool has_long_reply(const struct asking *a)
+{
+    return a->hits.count > LONG_ITEMS || a->hits.cap > FREED_HITS;
+}
 
-/* Replies, in slices if there are or were many hits, and frees `a`. */
+/* Replies and frees `a`. */
 static void reply_found(struct call *c, struct asking *a, const struct bytes *fields)
 {
-    if (a->hits.count <= LONG_ITEMS &&
-        (a->hits.cap <= FREED_HITS || (fields != NULL && !a->parts.are_long))) {
+    if (!has_long_reply(a)) {
         write_found(c, a, fields);
         asking_free(a);
         return;
@@ -260,20 +282,31 @@ static bool shows_fields(const struct asking *a)
     return !a->find.no_content || a->find.with_payloads || a->find.explains_score;
 }
 
-/* Replies, leaving out the hits whose fields could not be read. */
-static void reply_loaded(struct call *c, struct asking *a)
+/* Leaves out the hits whose fields could not be read. */
+static void list_fields(void *asking)
 {
+    struct asking *a = asking;
     struct hits *h = &a->hits;
-    struct bytes *fields = arena_alloc(&a->arena, h->count * sizeof *fields + 1);
     uint32_t kept = 0;
-    for (uint32_t i = 0; i < h->count; i++) {
+    a->fields = arena_alloc(&a->arena, h->count * sizeof *a->fields + 1);
+    for (uint32_t i = 0; i < h->count; i++, pace()) {
         if (h->v[i].fields.data == NULL) continue;
-        fields[kept] = h->v[i].fields;
+        a->fields[kept] = h->v[i].fields;
         if (kept++ < i) h->v[kept - 1] = h->v[i];
     }
     a->total -= h->count - kept;
     h->count = kept;
-    reply_found(c, a, fields);
+}
+
+static void reply_listed(struct call *c, void *asking)
+{
+    struct asking *a = asking;
+    c->conn != NULL ? reply_found(c, a, a->fields) : asking_free(a);
+}
+
+static void reply_loaded(struct call *c, struct asking *a)
+{
+    paced_call(c, a->hits.count > LOADED_AT_ONCE, list_fields, reply_listed, a);
 }
 
 static void search_again(struct call *c, struct asking *a)
@@ -285,6 +318,7 @@ static void search_again(struct call *c, struct asking *a)
         hybrid_run_again(c, hybrid);
         return;
     }
+    free_loads(a);
     hits_free(&a->hits);
     a->hits = (struct hits){0};
     a->total = 0;
@@ -292,48 +326,74 @@ static void search_again(struct call *c, struct asking *a)
     asking_begin(c, a);
 }
 
-static void join_load(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+/* Returns how many hits the next question is about. */
+static uint32_t next_load(const struct asking *a)
 {
-    struct asking *a = arg;
-    struct bytes part[ANSWER_PARTS_MAX];
-    profile_note(&a->profile, "Loading time");
-    profile_stage(&a->profile, "Loader", a->hits.count);
-    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
-        asking_free(a);
-        return;
-    }
-    /* A long reply is written after the parts are freed. */
-    if (a->hits.count > LONG_ITEMS) {
-        kept_parts_free(&a->parts); /* The hits have copies of what they need. */
-        a->parts = keep_parts(part, count, true, &a->arena);
-        memcpy(part, a->parts.v, count * sizeof *part);
-    }
+    uint32_t left = a->hits.count - a->loaded;
+    return left < LOADED_AT_ONCE ? left : LOADED_AT_ONCE;
+}
+
+static const struct bytes *keep_load(struct asking *a, const struct bytes *parts, uint32_t count)
+{
+    struct loaded *kept = arena_alloc(&a->arena, sizeof *kept);
+    *kept = (struct loaded){a->loads, keep_parts(parts, count, true, &a->arena)};
+    a->loads = kept;
+    return kept->parts.v;
+}
+
+/* Returns true if all the hits that were asked for have their fields now. */
+static bool take_load(struct asking *a, const struct bytes *parts, uint32_t count)
+{
+    struct hit *hits = a->hits.v + a->loaded;
+    uint32_t asked = next_load(a);
     for (uint32_t i = 0; i < count; i++)
-        for (struct reader r = {part[i].data, part[i].data + part[i].len}; r.at < r.end;) {
-            struct hit *one = &a->hits.v[read_u32(&r)];
+        for (struct reader r = {parts[i].data, parts[i].data + parts[i].len}; r.at < r.end;) {
+            struct hit *one = &hits[read_u32(&r)];
             struct bytes fields = read_bytes(&r);
             if (one->fields.data == NULL)
                 one->fields = fields.data != NULL ? fields : BYTES_LIT("");
         }
-    bool is_whole = true;
-    for (uint32_t i = 0; i < a->hits.count; i++)
-        is_whole &= a->hits.v[i].fields.data != NULL;
-    if (is_whole || a->reads_at_match || a->find.has_as_of)
-        reply_loaded(c, a);
-    else
+    a->loaded += asked;
+    for (uint32_t i = 0; i < asked; i++)
+        if (hits[i].fields.data == NULL) return false;
+    return true;
+}
+
+static void ask_load(struct call *c, struct asking *a);
+
+static void join_load(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct asking *a = arg;
+    struct bytes part[ANSWER_PARTS_MAX];
+    if (a->loaded + next_load(a) == a->hits.count) {
+        profile_note(&a->profile, "Loading time");
+        profile_stage(&a->profile, "Loader", a->hits.count);
+    }
+    if (c->conn == NULL || answers_failed(c, part, parts, count)) {
+        asking_free(a);
+        return;
+    }
+    bool is_whole = take_load(a, has_long_reply(a) ? keep_load(a, part, count) : part, count);
+    if (!is_whole && !a->reads_at_match && !a->find.has_as_of)
         search_again(c, a);
+    else if (a->loaded < a->hits.count)
+        ask_load(c, a);
+    else
+        reply_loaded(c, a);
 }
 
 static void ask_load(struct call *c, struct asking *a)
 {
+    const struct hit *hits = a->hits.v + a->loaded;
+    uint32_t count = next_load(a);
     struct buf question;
     buf_init(&question, MEM_EXEC);
     question_write(&question, ASK_LOAD, a->db, a->argv, a->argc);
-    write_u32(&question, a->hits.count);
-    for (uint32_t i = 0; i < a->hits.count; i++)
-        write_bytes(&question, a->hits.v[i].key);
-    for (uint32_t i = 0; i < a->hits.count; i++)
-        write_u32(&question, a->hits.v[i].stamp);
+    write_u32(&question, count);
+    for (uint32_t i = 0; i < count; i++)
+        write_bytes(&question, hits[i].key);
+    for (uint32_t i = 0; i < count; i++)
+        write_u32(&question, hits[i].stamp);
     engine_ask(c, &search_engine, buf_bytes(&question), join_load, a);
     buf_free(&question);
 }
