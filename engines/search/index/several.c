@@ -2,16 +2,18 @@
 #include "engines/search/index/several.h"
 
 #include <math.h>
-#include <stdlib.h>
 
+#include "engines/search/field/docset.h"
 #include "engines/search/index/past.h"
 #include "engines/search/search.h"
 #include "engines/search/vector/inspect.h"
+#include "engines/search/vector/nearest.h"
 #include "shard/base/hash.h"
 #include "shard/exec/engines.h"
 #include "shard/types/value.h"
 
 #define TAKEN_AT_ONCE 128u /* So many hits are taken without a pause, at least. */
+#define MERGED_AT_ONCE 2048u
 #define NONE UINT32_MAX
 #define FREED_NODES 1024u
 
@@ -124,7 +126,14 @@ uint64_t several_bytes(const union store *s)
 
 /* ---- searching */
 
+/* Where documents have further vectors, the hits of both stores go through the last three stages. */
+enum stage { SEARCH, COLLECT, SORT, PICK };
+
 struct field_search {
+    enum stage stage;
+    uint64_t done;      /* The steps that this stage has taken. */
+    struct nearest all; /* The hits of all searches so far, by document. */
+    struct docset picked;
     union store *store;
     struct vector_query query;
     struct vector_search *search;
@@ -177,7 +186,11 @@ static void prefetch_vectors(void *store, const uint32_t *firsts, uint32_t count
 
 struct field_search *field_search_new(union store *s, const struct vector_query *q)
 {
-    struct field_search own = {s, *q, .hits.tag = MEM_ENGINE, .only.tag = MEM_ENGINE};
+    struct field_search own = {.store = s,
+                               .query = *q,
+                               .all.want = NEAREST_ALL,
+                               .hits.tag = MEM_ENGINE,
+                               .only.tag = MEM_ENGINE};
     own.query.blob_of = index_vector;
     own.query.is_at_hand = index_may_be_offloaded(s->owner) ? vector_is_at_hand : NULL;
     own.query.prefetch =
@@ -191,32 +204,6 @@ static struct vector_hit *hits_of(const struct field_search *f, uint32_t *count_
 {
     *count_out = (uint32_t)(f->hits.len / sizeof(struct vector_hit));
     return (void *)f->hits.data;
-}
-
-static int by_distance(const void *left, const void *right)
-{
-    const struct vector_hit *a = left, *b = right;
-    if (a->distance != b->distance) return a->distance < b->distance ? -1 : 1;
-    return (a->doc > b->doc) - (a->doc < b->doc);
-}
-
-static int by_document(const void *left, const void *right)
-{
-    const struct vector_hit *a = left, *b = right;
-    return a->doc != b->doc ? (a->doc > b->doc) - (a->doc < b->doc) : by_distance(left, right);
-}
-
-/* Leaves the nearest hit of each document, and of these the nearest k. */
-static void keep_nearest(struct field_search *f, uint32_t k)
-{
-    uint32_t count, kept = 0;
-    struct vector_hit *hits = hits_of(f, &count);
-    if (count == 0) return;
-    qsort(hits, count, sizeof *hits, by_document);
-    for (uint32_t i = 0; i < count; i++)
-        if (kept == 0 || hits[kept - 1].doc != hits[i].doc) hits[kept++] = hits[i];
-    qsort(hits, kept, sizeof *hits, by_distance);
-    f->hits.len = (k > 0 && k < kept ? k : kept) * sizeof *hits;
 }
 
 /* The filter of the query names documents, and that of the second store names vectors. */
@@ -252,35 +239,85 @@ static bool ask_further(struct field_search *f, uint32_t k)
            vector_search_new(f->store->several->vectors, &q, &f->search) == RC_OK;
 }
 
-/* One document may own all that were found. Then more are asked for, until no vector that is left can be among the nearest. */
-static bool take_further(struct field_search *f, const struct vector_hit *found, uint32_t count)
+static bool begin_stage(struct field_search *f, enum stage stage)
 {
-    uint32_t k = f->query.k, kept;
-    for (uint32_t i = 0; i < count; i++) {
-        struct vector_hit hit = {owner_at(f->store->several, found[i].doc)->first,
-                                 found[i].distance};
-        bool passes = f->query.only == NULL ? hit.doc != NONE
-                                            : hit.doc < f->query.docs_max &&
-                                                  (f->query.only[hit.doc / 64] >> hit.doc % 64 & 1);
-        if (passes) buf_add(&f->hits, &hit, sizeof hit);
-    }
-    keep_nearest(f, k);
-    const struct vector_hit *best = hits_of(f, &kept);
-    bool is_all = k == 0 || count < f->asked || count == 0 || f->asked > UINT32_MAX / 4;
-    if (is_all || (kept == k && best[k - 1].distance <= found[count - 1].distance)) return false;
-    return ask_further(f, f->asked *= 4);
+    f->stage = stage;
+    f->done = 0;
+    return true;
 }
 
-static bool step(struct field_search *f, uint32_t budget_us)
+static bool passes(const struct vector_query *q, uint32_t doc)
+{
+    return q->only == NULL ? doc != NONE : doc < q->docs_max && (q->only[doc / 64] >> doc % 64 & 1);
+}
+
+/* Returns true if it must be called again, as pick_some() does. */
+static bool collect_some(struct field_search *f)
 {
     uint32_t count;
-    if (f->search == NULL) return false;
-    if (vector_search_step(f->search, budget_us)) return true;
     const struct vector_hit *found = vector_search_hits(f->search, &count);
-    if (f->is_further) return take_further(f, found, count);
-    if (f->store->several == NULL || vectors_count(f->store->several->vectors) == 0) return false;
-    buf_add(&f->hits, found, count * sizeof *found);
-    return ask_further(f, f->asked = 2 * f->query.k);
+    for (uint32_t left = MERGED_AT_ONCE; left > 0 && f->done < count; left--) {
+        struct vector_hit hit = found[f->done++];
+        if (f->is_further) hit.doc = owner_at(f->store->several, hit.doc)->first;
+        if (!f->is_further || passes(&f->query, hit.doc))
+            nearest_push(&f->all, near_key(hit.distance, hit.doc));
+    }
+    return f->done < count;
+}
+
+/* Picks the nearest hit of each document, and of these the nearest k. */
+static bool pick_some(struct field_search *f)
+{
+    size_t most = f->query.k > 0 ? f->query.k * sizeof(struct vector_hit) : SIZE_MAX;
+    if (f->done == 0) f->hits.len = 0;
+    for (uint32_t left = MERGED_AT_ONCE; f->done < f->all.count && f->hits.len < most; f->done++) {
+        if (left-- == 0) return true;
+        uint64_t key = f->all.items[f->done];
+        struct vector_hit hit = {(uint32_t)key, near_distance(key)};
+        if (docset_has(&f->picked, hit.doc)) continue;
+        docset_add(&f->picked, hit.doc);
+        buf_add(&f->hits, &hit, sizeof hit);
+    }
+    docset_free(&f->picked);
+    f->picked = (struct docset){0};
+    return false;
+}
+
+/* One document may own all that were found. Then more are asked for, until no vector that is left can be among the nearest. */
+static bool may_find_nearer(const struct field_search *f)
+{
+    uint32_t k = f->query.k, count, kept;
+    if (f->search == NULL) return false;
+    const struct vector_hit *found = vector_search_hits(f->search, &count);
+    const struct vector_hit *best = hits_of(f, &kept);
+    if (k == 0 || count < f->asked || count == 0 || f->asked > UINT32_MAX / 4) return false;
+    return kept < k || !(best[k - 1].distance <= found[count - 1].distance);
+}
+
+static bool has_further(const struct field_search *f)
+{
+    const struct several *v = f->store->several;
+    return f->is_further || (v != NULL && vectors_count(v->vectors) > 0);
+}
+
+/* Returns true if it must be called again. */
+static bool step(struct field_search *f, uint32_t budget_us)
+{
+    switch (f->stage) {
+    case SEARCH:
+        if (vector_search_step(f->search, budget_us)) return true;
+        return has_further(f) && begin_stage(f, COLLECT);
+    case COLLECT:
+        if (collect_some(f)) return true;
+        return begin_stage(f, !f->is_further && ask_further(f, f->asked = 2 * f->query.k) ? SEARCH
+                                                                                          : SORT);
+    case SORT:
+        return nearest_sort_some(&f->all, &f->done, MERGED_AT_ONCE / 4) || begin_stage(f, PICK);
+    case PICK:
+        break;
+    }
+    return pick_some(f) ||
+           (may_find_nearer(f) && ask_further(f, f->asked *= 4) && begin_stage(f, SEARCH));
 }
 
 const struct vector_hit *field_search_hits(const struct field_search *f, uint32_t *count_out)
@@ -319,6 +356,8 @@ bool field_search_take(struct field_search *f,
 void field_search_free(struct field_search *f)
 {
     if (f->search != NULL) vector_search_free(f->search);
+    nearest_free(&f->all);
+    docset_free(&f->picked);
     buf_free(&f->hits);
     buf_free(&f->only);
     mem_free(MEM_ENGINE, f, sizeof *f);

@@ -17,9 +17,10 @@
 #define MEASURED_AT_ONCE VECTOR_PREFETCH_MAX
 #define PENDING_MAX 1024u /* candidates of a scan that wait to be measured */
 #define SORTED_AT_ONCE 1024u
+#define LISTED_AT_ONCE 16384u
 #define SPARE 16u /* of the nearest by estimate, so many may be removed while a scan pauses */
 
-enum stage { PLAN, BEGIN, SCAN, SCAN_ONLY, MEASURE, SORT, DONE };
+enum stage { PLAN, BEGIN, SCAN, SCAN_ONLY, MEASURE, SORT, LIST, DONE };
 
 struct vector_search {
     struct vectors *v;
@@ -32,13 +33,13 @@ struct vector_search {
     enum stage stage, after; /* after: what follows MEASURE */
     bool ranged;
     uint32_t at;
-    uint64_t changes;    /* v->changes at the start */
-    struct nearest near; /* documents to be measured, by their least possible distance */
-    struct nearest sure; /* nodes by their greatest possible distance */
-    float bar;           /* who is surely farther than this is not wanted */
-    struct nearest best; /* documents by distance */
-    struct vector_hit *hits;
-    uint32_t hits_count, measured;
+    uint64_t changes;        /* v->changes at the start */
+    struct nearest near;     /* documents to be measured, by their least possible distance */
+    struct nearest sure;     /* nodes by their greatest possible distance */
+    float bar;               /* who is surely farther than this is not wanted */
+    struct nearest best;     /* documents by distance */
+    struct vector_hit *hits; /* It has room for all of `best`. */
+    uint32_t hits_count, listed, measured;
     uint64_t sorted; /* The steps that the sorting of `best` has taken. */
 };
 
@@ -82,8 +83,8 @@ void vector_search_free(struct vector_search *s)
     s->v->searches--;
     nearest_free(&s->near);
     nearest_free(&s->sure);
+    if (s->hits != NULL) mem_free(MEM_ENGINE, s->hits, sizeof *s->hits * s->best.count);
     nearest_free(&s->best);
-    mem_free(MEM_ENGINE, s->hits, sizeof *s->hits * s->hits_count);
     mem_free(MEM_ENGINE, s->room, s->plan->room_bytes);
     if (s->plan != s->q.plan) {
         vector_plan_stop(s->v, s->plan);
@@ -317,19 +318,20 @@ float vectors_distance(const struct vectors *v, struct bytes query, struct bytes
     return distance;
 }
 
-static void finish(struct vector_search *s)
+/* Turns the sorted `best` into hits, each once. Returns true if it must be called again. */
+static bool list_some(struct vector_search *s)
 {
-    uint32_t count = 0;
-    for (uint32_t i = 0; i < s->best.count; i++)
-        if (i == 0 || s->best.items[i] != s->best.items[count - 1])
-            s->best.items[count++] = s->best.items[i];
-    s->hits = mem_alloc(MEM_ENGINE, sizeof *s->hits * count);
-    s->hits_count = count;
-    for (uint32_t i = 0; i < count; i++)
-        s->hits[i] = (struct vector_hit){.doc = (uint32_t)s->best.items[i],
-                                         .distance = near_distance(s->best.items[i])};
-    if (s->plan == s->q.plan && !s->ranged) plan_share(s->plan, s->hits, count);
-    s->stage = DONE;
+    const uint64_t *best = s->best.items;
+    if (s->hits == NULL) s->hits = mem_alloc(MEM_ENGINE, sizeof *s->hits * s->best.count);
+    for (uint32_t left = LISTED_AT_ONCE; s->listed < s->best.count; s->listed++) {
+        if (left-- == 0) return true;
+        uint64_t key = best[s->listed];
+        if (s->listed == 0 || key != best[s->listed - 1])
+            s->hits[s->hits_count++] =
+                (struct vector_hit){.doc = (uint32_t)key, .distance = near_distance(key)};
+    }
+    if (s->plan == s->q.plan && !s->ranged) plan_share(s->plan, s->hits, s->hits_count);
+    return false;
 }
 
 /* Asks for all documents of the next batch, so that their reads overlap. */
@@ -383,7 +385,7 @@ bool vector_search_step(struct vector_search *s, uint32_t budget_us)
     uint64_t before = v->compared;
     if (s->stage == PLAN && vector_plan_step(v, s->plan, budget_us)) return true;
     if (s->stage < SORT && s->is_centred != v->is_centred) s->stage = BEGIN; /* all codes are new */
-    while (s->stage == SORT || (s->stage != DONE && graph_us(v, before) <= budget_us)) {
+    while (s->stage != DONE && (s->stage >= SORT || graph_us(v, before) <= budget_us)) {
         switch (s->stage) {
         case PLAN:
         case BEGIN:
@@ -401,7 +403,11 @@ bool vector_search_step(struct vector_search *s, uint32_t budget_us)
             break;
         case SORT:
             if (nearest_sort_some(&s->best, &s->sorted, SORTED_AT_ONCE)) return true;
-            finish(s);
+            s->stage = LIST;
+            break;
+        case LIST:
+            if (list_some(s)) return true;
+            s->stage = DONE;
             break;
         case DONE:
             break;
