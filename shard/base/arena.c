@@ -37,11 +37,17 @@ static void pop(struct arena *a)
     mem_free(MEM_EXEC, b, b->bytes);
 }
 
-bool arena_free_step(struct arena *a)
+void *arena_last_block(const struct arena *a, size_t *bytes_out)
+{
+    if (a->head == NULL) return NULL;
+    *bytes_out = a->head->bytes - sizeof *a->head;
+    return a->head + 1;
+}
+
+void arena_free_step(struct arena *a)
 {
     if (a->head != NULL) pop(a);
     if (a->head == NULL) a->next = a->end = NULL;
-    return a->head != NULL;
 }
 
 void arena_free(struct arena *a)

@@ -4,7 +4,9 @@
 
 #include "shard/base/arena.h"
 
-/* Frees one block, and returns true if there are more. Nothing may be allocated until it is false. */
-bool arena_free_step(struct arena *a);
+/* Returns the contents of the block that the next step frees, or NULL. */
+void *arena_last_block(const struct arena *a, size_t *bytes_out);
+/* Frees that block. Nothing may be allocated until the last one is gone. */
+void arena_free_step(struct arena *a);
 
 #endif

@@ -145,5 +145,24 @@ def test_long_steps_that_run_in_slices_lose_nothing(shards):
             assert c.call("FT.SEARCH", "i", query, "NOCONTENT", "SORTBY", "d", "DESC", "LIMIT", 0, 2, *origin) == last
         groups = ("FT.AGGREGATE", "i", "*", "GROUPBY", 1, "@n", "REDUCE", "COUNT", 0, "AS", "c")
         assert c.call(*groups, "GROUPBY", 1, "@c", "REDUCE", "COUNT_DISTINCT", 1, "@n", "AS", "all")[1:] == [[b"c", b"1", b"all", b"%d" % docs]]
+        reducers = "REDUCE TOLIST 1 @n REDUCE COUNT_DISTINCT 1 @n REDUCE QUANTILE 2 @n 0.25 REDUCE QUANTILE 2 @n 0 REDUCE QUANTILE 2 @n 1"
+        listed, *figures = c.call("FT.AGGREGATE", "i", "*", "GROUPBY", 0, *reducers.split())[1][1::2]
+        assert (sorted(map(int, listed)), [int(figure) for figure in figures]) == (list(range(docs)), [docs, docs // 4 - 1, 0, docs - 1])
+        for offset, count in (0, 10000), (docs - 1000, 1000):  # The second is a short page of many hits.
+            page = c.call("FT.SEARCH", "i", "*", "SORTBY", "n", "RETURN", 1, "n", "LIMIT", offset, count)
+            assert page[1:] == [part for i in range(offset, offset + count) for part in (b"%d" % i, [b"n", b"%d" % i])]
         fused = c.call("FT.HYBRID", "i", "SEARCH", "@n:[7 7]", "VSIM", "@v", "$b", "KNN", 2, "K", 3000, "COMBINE", "RRF", 2, "WINDOW", 3000, "LIMIT", 0, 3, *origin)
         assert (fused[1], [row[1] for row in fused[3]]) == (3000, [b"7", b"0", b"1"])
+
+
+@pytest.mark.parametrize("shards", [1, 2])
+def test_many_hits_of_documents_with_several_vectors_are_merged_in_slices(shards):
+    docs, origin = 6000, ("PARAMS", 2, "b", bytes(4))
+    with start_moon(shards=shards) as node, node.client() as c:
+        c.call("FT.CREATE", "i", *"ON JSON SCHEMA $.v[*] AS v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2".split())
+        vectors = [[[i + 0.25], [i], [i + 0.5]] if i % 2 else [[i], [docs + i]] for i in range(docs)]
+        c.pipeline([("JSON.SET", i, "$", f'{{"v": {vectors[i]}}}') for i in range(docs)])
+        for query, count in ("*=>[KNN 5000 @v $b AS d]", 5000), ("@v:[VECTOR_RANGE 1e10 $b]=>{$YIELD_DISTANCE_AS: d}", docs):
+            found = c.call("FT.SEARCH", "i", query, "RETURN", 1, "d", "SORTBY", "d", "LIMIT", 0, docs, *origin)
+            assert (found[0], found[1::2]) == (count, [b"%d" % i for i in range(count)])
+            assert [float(fields[1]) for fields in found[2::2]] == pytest.approx([i * i for i in range(count)], rel=1e-6)

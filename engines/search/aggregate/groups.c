@@ -9,6 +9,10 @@ struct group {
     struct bytes key; /* the values, as written */
     struct acc *accs;
 };
+struct crowded {
+    struct crowded *next;
+    struct bag *bag;
+};
 struct groups {
     const struct step *step;
     struct arena *arena;
@@ -16,6 +20,7 @@ struct groups {
     uint32_t count, cap; /* cap: a power of two, twice as many slots */
     uint32_t *slots;     /* number + 1 */
     struct buf *key;     /* of the group that is looked for */
+    struct crowded *crowded;
 };
 
 struct groups *groups_new(const struct step *s, struct arena *arena)
@@ -33,7 +38,7 @@ static void enter(struct groups *g, uint32_t number)
     g->slots[at] = number + 1;
 }
 
-void groups_grow(struct groups *g)
+static void grow(struct groups *g)
 {
     uint32_t cap = g->cap == 0 ? 16 : g->cap * 2;
     size_t slots_bytes = 2 * (size_t)cap * sizeof *g->slots;
@@ -44,9 +49,32 @@ void groups_grow(struct groups *g)
         enter(g, i);
 }
 
+static bool is_nearly_full(uint32_t count, uint32_t cap)
+{
+    return count > LONG_ITEMS && count > cap / 4 * 3;
+}
+
 bool groups_need_room(const struct groups *g)
 {
-    return g->count > LONG_ITEMS && g->count > g->cap / 4 * 3;
+    return g->crowded != NULL || is_nearly_full(g->count, g->cap);
+}
+
+void groups_make_room(struct groups *g)
+{
+    if (is_nearly_full(g->count, g->cap)) grow(g);
+    for (; g->crowded != NULL; g->crowded = g->crowded->next) {
+        struct bag *b = g->crowded->bag;
+        if (is_nearly_full(b->count, b->cap)) bag_grow(b, g->arena);
+        b->is_crowded = false;
+    }
+}
+
+static void note_crowded(struct groups *g, struct bag *b)
+{
+    struct crowded *one = arena_alloc(g->arena, sizeof *one);
+    *one = (struct crowded){g->crowded, b};
+    g->crowded = one;
+    b->is_crowded = true;
 }
 
 /* Found, or made. */
@@ -58,7 +86,7 @@ static struct group *find(struct groups *g, struct bytes key)
         struct group *one = g->all[g->slots[at] - 1];
         if (one->hash == hash && bytes_equal(one->key, key)) return one;
     }
-    if (g->count == g->cap) groups_grow(g);
+    if (g->count == g->cap) grow(g);
     struct group *one = arena_alloc(g->arena, sizeof *one);
     uint8_t *copy = arena_alloc(g->arena, key.len + 1);
     size_t accs = g->step->reducers_count * sizeof *one->accs;
@@ -82,6 +110,8 @@ static void add_to(struct groups *g, struct group *one, const struct value *v)
         const struct value *value = r->column == UINT32_MAX ? &none : &v[r->column];
         const struct value *by = r->by == UINT32_MAX ? &none : &v[r->by];
         r->how->add(&one->accs[i], r, value, by, g->arena);
+        struct bag *b = &one->accs[i].bag;
+        if (unlikely(is_nearly_full(b->count, b->cap)) && !b->is_crowded) note_crowded(g, b);
     }
 }
 

@@ -89,8 +89,11 @@ bool guard_holds_much(const struct guard *g)
 
 void guard_empty(struct arena *arena)
 {
-    while (arena_free_step(arena))
-        pace();
+    size_t bytes;
+    for (void *block; (block = arena_last_block(arena, &bytes)) != NULL; pace()) {
+        paced_discard(block, bytes);
+        arena_free_step(arena);
+    }
 }
 
 void *guard_copy(struct arena *arena, const void *from, size_t bytes, size_t room)

@@ -37,21 +37,24 @@ static bool bag_has(const struct bag *b, const struct value *v)
     return false;
 }
 
+void bag_grow(struct bag *b, struct arena *arena)
+{
+    uint32_t cap = b->cap == 0 ? 4 : b->cap * 2;
+    b->v = guard_copy(arena, b->v, b->count * sizeof *b->v, cap * sizeof *b->v);
+    b->cap = cap;
+    if (!b->is_distinct) return;
+    b->slots_cap = 2 * cap;
+    size_t bytes = b->slots_cap * sizeof *b->slots;
+    b->slots = guard_copy(arena, NULL, bytes, bytes);
+    for (uint32_t i = 0; i < b->count; i++, pace())
+        bag_enter(b, i);
+}
+
 static void bag_add(struct bag *b, const struct value *v, bool distinct, struct arena *arena)
 {
     if (distinct && bag_has(b, v)) return;
-    if (b->count == b->cap) {
-        uint32_t cap = b->cap == 0 ? 4 : b->cap * 2;
-        b->v = guard_copy(arena, b->v, b->count * sizeof *b->v, cap * sizeof *b->v);
-        b->cap = cap;
-        if (distinct) {
-            b->slots_cap = 2 * cap;
-            size_t bytes = b->slots_cap * sizeof *b->slots;
-            b->slots = guard_copy(arena, NULL, bytes, bytes);
-            for (uint32_t i = 0; i < b->count; i++, pace())
-                bag_enter(b, i);
-        }
-    }
+    b->is_distinct = distinct;
+    if (b->count == b->cap) bag_grow(b, arena);
     b->v[b->count++] = value_copy(v, arena);
     if (distinct) bag_enter(b, b->count - 1);
 }
@@ -72,8 +75,10 @@ void acc_write(const struct acc *a, struct buf *out)
     value_write(&a->best, out);
     value_write(&a->by, out);
     write_u32(out, a->bag.count);
-    for (uint32_t i = 0; i < a->bag.count; i++, pace())
+    for (uint32_t i = 0; i < a->bag.count; i++, pace()) {
+        paced_room(out, ITEM_ROOM);
         value_write(&a->bag.v[i], out);
+    }
 }
 
 void acc_read(struct acc *a, struct reader *r, struct arena *arena)
@@ -263,10 +268,32 @@ static void merge_bags(MERGE)
     merge_bag(&a->bag, &b->bag, false, arena);
 }
 
-static int by_number(const void *a, const void *b)
+static void swap_numbers(struct value *a, struct value *b)
 {
-    pace();
-    return value_compare(a, b);
+    double first = a->number;
+    a->number = b->number;
+    b->number = first;
+}
+
+/* Returns the number that sorting would put at `at`, by quickselect. The pivots are drawn by the
+ * node's secret hash, so no data makes it slow. */
+static double select_number(struct value *v, uint32_t count, uint32_t at)
+{
+    for (uint32_t range[2] = {0, count};;) {
+        uint64_t drawn = hash_bytes(bytes_view(range, sizeof range));
+        uint32_t less = range[0], more = range[1];
+        double pivot = v[less + drawn % (more - less)].number;
+        for (uint32_t i = less; i < more; pace()) {
+            if (v[i].number < pivot)
+                swap_numbers(&v[less++], &v[i++]);
+            else if (v[i].number > pivot)
+                swap_numbers(&v[--more], &v[i]);
+            else
+                i++;
+        }
+        if (at >= less && at < more) return pivot;
+        range[at < less] = at < less ? less : more;
+    }
 }
 
 /* The value below which such a share of them lies. */
@@ -274,9 +301,8 @@ static struct value finish_quantile(FINISH)
 {
     UNUSED;
     if (a->bag.count == 0) return (struct value){0};
-    qsort(a->bag.v, a->bag.count, sizeof *a->bag.v, by_number);
     double at = ceil(fmin(fmax(r->number, 0), 1) * a->bag.count) - 1;
-    return a->bag.v[(uint32_t)fmax(at, 0)];
+    return value_number(select_number(a->bag.v, a->bag.count, (uint32_t)fmax(at, 0)));
 }
 
 /* A reservoir: each later one takes a place with the chance that is due to it. */

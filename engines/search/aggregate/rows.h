@@ -141,9 +141,9 @@ struct groups *groups_new(const struct step *s, struct arena *arena);
 void groups_add(struct groups *g, struct value *one);
 /* True if the row has lists whose combinations are too many to be added without a pause. */
 bool groups_find_wide(const struct groups *g, const struct value *one);
-/* True if many groups will soon fill their table. Growing it before then can be paced. */
+/* True if a large table of groups or a large bag will soon be full. Growing it before then can be paced. */
 bool groups_need_room(const struct groups *g);
-void groups_grow(struct groups *g);
+void groups_make_room(struct groups *g);
 void groups_write(const struct groups *g, struct buf *out);
 void groups_merge(struct groups *g, struct reader *r);
 void groups_finish(struct groups *g, struct rows *out);
@@ -154,7 +154,9 @@ struct bag { /* values, each once if it is distinct */
     uint32_t count, cap;
     uint32_t *slots; /* of a hash table, number + 1 */
     uint32_t slots_cap;
+    bool is_distinct, is_crowded; /* A crowded bag is on its groups' list of those to grow. */
 };
+void bag_grow(struct bag *b, struct arena *arena);
 struct acc {
     double count, sum, spread; /* spread: of squares around the mean */
     struct value best, by;

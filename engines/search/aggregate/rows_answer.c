@@ -380,7 +380,7 @@ static void write_guarded(void *making)
 
 static void grow_groups(void *groups)
 {
-    groups_grow(groups);
+    groups_make_room(groups);
 }
 
 static void grow_guarded(void *making)

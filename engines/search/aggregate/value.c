@@ -2,6 +2,7 @@
 
 #include <math.h>
 
+#include "engines/paced/paced.h"
 #include "shard/base/assert.h"
 #include "shard/base/num.h"
 
@@ -99,8 +100,10 @@ void value_reply(struct reply *r, const struct value *v)
         reply_null(r);
     } else if (has_items(v)) {
         v->kind == VALUE_PAIRS ? reply_map(r, v->count / 2) : reply_array(r, v->count);
-        for (uint32_t i = 0; i < v->count; i++)
+        for (uint32_t i = 0; i < v->count; i++, pace()) {
+            paced_room(r->out, ITEM_ROOM);
             value_reply(r, &v->items[i]);
+        }
     } else {
         reply_bulk(r, value_as_text(v, tmp));
     }
