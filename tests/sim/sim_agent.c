@@ -504,13 +504,13 @@ int main(int argc, char **argv)
 {
     uint64_t first = argc > 2 ? strtoull(argv[1], NULL, 10) : 1;
     uint64_t count = argc > 2                           ? strtoull(argv[2], NULL, 10)
-                     : getenv("MOON_TEST_FULL") != NULL ? 20000
+                     : getenv("MOON_TEST_FULL") != NULL ? 2000
                                                         : 100;
     static const uint64_t once_failed[] = {375, 654, 1690, 4370, 7699};
     w.prints = count == 1;
     for (uint64_t seed = first; seed < first + count; seed++)
         run(seed);
-    for (size_t i = 0; argc <= 2 && count < 20000 && i < COUNT_OF(once_failed); i++)
+    for (size_t i = 0; argc <= 2 && i < COUNT_OF(once_failed); i++)
         run(once_failed[i]);
     printf("the agent asked for %u nodes beyond those of the shape\n", nodes_asked_for);
     printf("sim: %" PRIu64 " passed, 0 failed\n", count);

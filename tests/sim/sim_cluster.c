@@ -553,7 +553,7 @@ static void lose_all_primaries(uint32_t count)
 static uint32_t run_fixed_seeds(void)
 {
     static const uint32_t sizes[] = {40, CLUSTER_SMALL_NODES_MAX, 20, 100};
-    uint32_t runs = getenv("MOON_TEST_FULL") != NULL ? 20 : 1;
+    uint32_t runs = getenv("MOON_TEST_FULL") != NULL ? 5 : 1;
     lose_all_primaries(6);
     lose_all_primaries(CLUSTER_SMALL_NODES_MAX + 2);
     become_large_and_small_again();

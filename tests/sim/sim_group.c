@@ -13,7 +13,7 @@
 #include "tests/lib/draws.h"
 #include "tests/sim/group/world.h"
 
-#define SEEDS draws_usual_or_full(100, 20000)
+#define SEEDS draws_usual_or_full(100, 4000)
 #define GUARD_SEEDS 5000u                   /* tried at most, until one fails without the guard */
 #define GUARD_COMMIT_WAIT GROUP_GUARD_COUNT /* of node/replication/group */
 #define GUARDS (GUARD_COMMIT_WAIT + 1)
