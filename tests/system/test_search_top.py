@@ -139,7 +139,7 @@ def test_long_steps_that_run_in_slices_lose_nothing(shards):
     docs, origin = 40000, ("PARAMS", 2, "b", bytes(4))
     with start_moon(shards=shards) as node, node.client() as c:
         c.call("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC", "v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 1, "DISTANCE_METRIC", "L2")
-        c.pipeline([("HSET", i, "n", i, "v", struct.pack("<f", i)) for i in range(docs)])
+        c.pipeline([("HSET", i, "n", i, "v", struct.pack("<f", i), "shown", -i) for i in range(docs)])
         last = [docs, b"%d" % (docs - 1), b"%d" % (docs - 2)]
         for query in (f"*=>[KNN {docs} @v $b AS d]", "@v:[VECTOR_RANGE 1e10 $b]=>{$YIELD_DISTANCE_AS: d}"):
             assert c.call("FT.SEARCH", "i", query, "NOCONTENT", "SORTBY", "d", "DESC", "LIMIT", 0, 2, *origin) == last
@@ -151,6 +151,10 @@ def test_long_steps_that_run_in_slices_lose_nothing(shards):
         for offset, count in (0, 10000), (docs - 1000, 1000):  # The second is a short page of many hits.
             page = c.call("FT.SEARCH", "i", "*", "SORTBY", "n", "RETURN", 1, "n", "LIMIT", offset, count)
             assert page[1:] == [part for i in range(offset, offset + count) for part in (b"%d" % i, [b"n", b"%d" % i])]
+            rows = c.call("FT.AGGREGATE", "i", "*", "LOAD", 1, "@shown", "SORTBY", 2, "@n", "ASC", "LIMIT", offset, count)[1:]
+            assert [int(row[row.index(b"shown") + 1]) for row in rows] == [-i for i in range(offset, offset + count)]
+        roots = c.call("FT.AGGREGATE", "i", "*", "APPLY", "sqrt(@n - 39991)", "AS", "r", "GROUPBY", 0, "REDUCE", "QUANTILE", 2, "@r", 0.5)
+        assert roots[1][1] == b"2"  # Most of them are NaN.
         fused = c.call("FT.HYBRID", "i", "SEARCH", "@n:[7 7]", "VSIM", "@v", "$b", "KNN", 2, "K", 3000, "COMBINE", "RRF", 2, "WINDOW", 3000, "LIMIT", 0, 3, *origin)
         assert (fused[1], [row[1] for row in fused[3]]) == (3000, [b"7", b"0", b"1"])
 

@@ -257,7 +257,7 @@ static void add_to_bag(ADD)
 {
     (void)r, (void)by;
     double x;
-    if (!value_as_number(v, &x)) return;
+    if (!value_as_number(v, &x) || isnan(x)) return;
     struct value n = value_number(x);
     bag_add(&a->bag, &n, false, arena);
 }

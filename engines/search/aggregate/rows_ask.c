@@ -318,14 +318,19 @@ static void send_long_page(struct call *c, void *page)
     end_page(c, p);
 }
 
+/* True if a page of so many rows takes several slices to write, or to free with its result. */
+static bool is_long_page(const struct result *s, uint32_t rows)
+{
+    return rows > LONG_ITEMS || (!s->a.with_cursor && guard_holds_much(&s->guard));
+}
+
 /* Replies, and frees the page. Rows that lie in short parts end with their join, and are few. */
 static void reply_page(struct call *c, struct page *p)
 {
     const struct result *s = p->result;
     for (uint32_t i = 0; i < s->page; i++)
         if (p->rows[i] != NULL) p->rows[p->count++] = p->rows[i];
-    bool is_long = p->count > LONG_ITEMS || (!s->a.with_cursor && guard_holds_much(&s->guard));
-    if (is_long && (s->parts.are_long || s->a.loads_late)) {
+    if (is_long_page(s, p->count) && (s->parts.are_long || s->a.loads_late)) {
         p->reply = (struct reply){.out = &p->wire, .proto = c->reply->proto};
         paced_call(c, true, write_long_page, send_long_page, p);
         return;
@@ -495,7 +500,7 @@ static void complete_page(struct page *p, const struct bytes *parts, uint32_t co
         if (late_key(s, p->rows[i]).data == NULL) continue;
         struct bytes own = fields[asked++];
         /* The parts are freed before the changed rows arrive, or a long page is written. */
-        if (own.data != NULL && (p->changed > 0 || s->page > LONG_ITEMS))
+        if (own.data != NULL && (p->changed > 0 || is_long_page(s, s->page)))
             own = copy_bytes(own, &p->arena);
         p->rows[i] = own.data != NULL ? complete_row(s->a.first, p->rows[i], own, &p->arena) : NULL;
     }
