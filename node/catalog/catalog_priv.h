@@ -91,6 +91,8 @@ struct change_kind {
     /* Primaries apply the change through their WAL. Otherwise every node applies it directly. */
     bool is_data;
     bool only_reads;
+    /* It may delete keys. A handover waits for it, so that they are gone before its reply. */
+    bool may_destroy;
 };
 /* Sends a client's change to the queue on worker 0. Called on the connection's worker. */
 void change__send(struct call *c, const struct change_kind *kind);
@@ -123,7 +125,9 @@ struct progress {
     struct topo_cluster_id cluster;
     uint64_t node, data;
     bool data_failed;
-    bool data_waits; /* The node may not write for now, so it applies no data. */
+    /* The node applies no data for now: it may not write, or its own definitions are yet to be
+     * merged. That merge may be queued behind the very change that waits for this node. */
+    bool data_waits;
 };
 void log__tell_progress(const struct progress *progress);
 void log__set_keys(const struct bus_keys *keys);

@@ -3,6 +3,7 @@
  * not changed. If they have, it is planned again. The reply is sent once the reachable nodes
  * have applied it. */
 #include "node/catalog/catalog_priv.h"
+#include "node/cluster/handover.h"
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
 
@@ -26,7 +27,9 @@ struct pending {
     const struct cmd_spec *spec;
     struct def *request; /* A copy of the command's arguments. */
     uint8_t proto;
-    uint64_t until_ms, planned_at;
+    uint32_t asker;    /* The worker of the client's connection. */
+    uint64_t until_ms; /* For the node's own change it is 0 until its turn comes. */
+    uint64_t planned_at;
     struct buf reply, excused;
     struct defs *edit; /* NULL until the change is planned. */
     /* How many items of `edit` are still to be proposed. A large edit takes several entries,
@@ -179,6 +182,7 @@ static void propose(struct pending *c)
 static bool advance(struct pending *c)
 {
     bool begun = c->edit != NULL && c->unsent < c->edit->count;
+    if (c->until_ms == 0) c->until_ms = catalog__now_ms() + PATIENCE_MS;
     if (node.stopping)
         set_error(c, STOPS_ERROR);
     else if (catalog__wanted->level < CATALOG_LEVEL)
@@ -274,7 +278,6 @@ bool change__begin_own(const struct change_kind *kind, void (*done)(bool ok))
     if (has_own || node.stopping) return false;
     struct pending *c = pending_new(kind, NULL, 0);
     c->done = done;
-    c->until_ms = catalog__now_ms() + PATIENCE_MS;
     has_own = true;
     put_first(c);
     catalog__wake();
@@ -317,6 +320,7 @@ static void reply(struct call *call, void *arg, const struct bytes *parts, uint3
 {
     struct pending *c = arg;
     (void)parts, (void)count;
+    handover_exempt[c->asker] -= !c->kind->may_destroy;
     if (call->conn != NULL) {
         count_changes(call_conn(call), -1);
         reply_raw(call->reply, buf_bytes(&c->reply));
@@ -329,6 +333,8 @@ void change__send(struct call *call, const struct change_kind *kind)
     struct pending *c = pending_new(kind, call->argv, call->argc);
     c->spec = commands_by_id(call->spec->id);
     c->proto = call_conn(call)->session.proto;
+    c->asker = call_conn(call)->worker->index;
+    handover_exempt[c->asker] += !kind->may_destroy;
     count_changes(call_conn(call), 1);
     worker_ask(call, 0, kind->only_reads ? reads : arrives, reply, c);
 }

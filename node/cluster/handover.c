@@ -16,7 +16,7 @@
  * some libraries learn nothing from a closed connection. */
 #define REDIRECT_MS 1000u
 
-uint32_t handover_shutdowns[SHARDS_MAX];
+uint32_t handover_exempt[SHARDS_MAX];
 
 static _Atomic uint64_t began_ms; /* 0 if the node is not stopping. */
 static _Atomic uint64_t deadline_ms;

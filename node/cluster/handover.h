@@ -17,9 +17,9 @@ void handover_begin(void);
 bool handover_is_over(void);
 void handover_cancel(void); /* Call it if the node keeps running after all. */
 
-/* The number of SHUTDOWN commands among each worker's w->outstanding requests; a handover waits
- * only for the others. Each worker uses its own element. */
-extern uint32_t handover_shutdowns[SHARDS_MAX];
+/* How many of each worker's w->outstanding requests a handover does not wait for, because they
+ * wait for it: SHUTDOWN, and changes of definitions. Each worker uses its own element. */
+extern uint32_t handover_exempt[SHARDS_MAX];
 
 /* ---- The control thread calls these before and after each step of the failover state machine. */
 struct loop;

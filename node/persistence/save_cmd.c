@@ -202,7 +202,7 @@ static void reply_if_unsaved(struct call *c, void *arg, const struct bytes *part
     struct asked *a = arg;
     (void)parts;
     (void)count;
-    handover_shutdowns[a->from]--;
+    handover_exempt[a->from]--;
     if (a->error != NULL) reply_error(c->reply, "ERR Errors trying to SHUTDOWN. Check logs.");
     mem_free(MEM_NODE, a, sizeof *a);
 }
@@ -216,7 +216,7 @@ static void run_shutdown(struct call *c)
     } else if (abort) {
         reply_error(c->reply, "ERR No shutdown in progress.");
     } else if (a.save || (config.cluster_enabled && !a.now && !node_loading())) {
-        handover_shutdowns[a.from]++;
+        handover_exempt[a.from]++;
         /* Use worker 0 only if a dump is needed, because a script may be keeping it busy. */
         ask_worker(c, a.save ? 0 : a.from, begin_shutdown, reply_if_unsaved, a);
     } else {

@@ -1,9 +1,12 @@
 """Users, functions, indexes, workspaces, retention rules and settings belong to the cluster, not to a node."""
+import functools
+import itertools
 import json
 import os
 import random
 import shutil
 import signal
+import threading
 import time
 
 import pytest
@@ -219,6 +222,31 @@ def test_a_busy_node_is_waited_for_longer_than_a_silent_one():
             assert node.call("FT.DICTADD", "words", "ant") == 1
             assert time.monotonic() - began >= 4.5
         assert busy.call("FT.DICTDUMP", "words") == [b"ant"]
+
+
+def test_changes_that_keep_coming_hold_up_neither_a_handover_nor_the_new_primary():
+    with start_cluster(primaries=1, replicas=1, shards=1) as cluster:
+        group, longest, changes, is_over = cluster.nodes, [0.0], itertools.count(), threading.Event()
+        group[0].call("FT.DICTADD", "words", "first")
+        in_sync(group)
+
+        def keep_changing(node):
+            with node.client() as c:
+                while not is_over.is_set():
+                    began = time.monotonic()
+                    c.pipeline([("FT.DICTADD", "words", next(changes))])
+                    longest[0] = max(longest[0], time.monotonic() - began)
+
+        def change_primaries():
+            try:
+                for heir in group[::-1] * (3 if FULL else 1):
+                    in_sync(group)
+                    hand_over(heir)
+            finally:
+                is_over.set()
+        together(change_primaries, *(functools.partial(keep_changing, node) for node in group * 2))
+        assert longest[0] < 15
+        all_agree(group)
 
 
 @pytest.mark.full

@@ -329,8 +329,7 @@ static void iteration_end(struct worker *w)
     if (woken || fw->moved) flow__want_output(fw);
     if (fw->moved) flow__log_position(fw);
     flow__clients_iteration(w);
-    bool busy =
-        w->outstanding > handover_shutdowns[w->index] || w->txn.open > 0 || w->txn.waits > 0;
+    bool busy = w->outstanding > handover_exempt[w->index] || w->txn.open > 0 || w->txn.waits > 0;
     if (fw->obeyed != flows.orders.serial && !(busy && flows.orders.service == GROUP_HOLD))
         fw->obeyed = flows.orders.serial;
     if (flow_alone[w->index] || timer_armed(&fw->tick)) return;

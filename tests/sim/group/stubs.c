@@ -59,7 +59,7 @@ uint64_t journal_replay_done_bytes(const struct journal_replay *r) { return 0; }
 
 /* What does not occur in this world. */
 atomic_bool cluster_group_refusing, cluster_group_promotion_due;
-uint32_t handover_shutdowns[SHARDS_MAX];
+uint32_t handover_exempt[SHARDS_MAX];
 bool journal_behind(const struct journal *j) { return false; }
 void journal_cut_known(struct journal *j, uint64_t lsn) {}
 bool dump_is_last(void) { return false; }
