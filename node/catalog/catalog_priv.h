@@ -125,6 +125,7 @@ struct progress {
     struct topo_cluster_id cluster;
     uint64_t node, data;
     bool data_failed;
+    bool data_follows; /* The node is a replica, and leaves the data to its primary. */
     /* The node applies no data for now: it may not write, or its own definitions are yet to be
      * merged. That merge may be queued behind the very change that waits for this node. */
     bool data_waits;

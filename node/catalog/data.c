@@ -259,6 +259,7 @@ void data__go_on(struct worker *w)
 const char *data__progress(struct progress *progress)
 {
     bool fails = data.rounds >= ROUNDS_AT_ONCE;
+    progress->data_follows = data.role == ROLE_FOLLOWS;
     progress->data_waits = data.role == ROLE_WAITS || data.merge != MERGE_DONE;
     progress->data_failed = fails || data.role == ROLE_IS_LOADING;
     /* A replica, or a node that is loading or failing, reports the newest generation so that no

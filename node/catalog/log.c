@@ -81,7 +81,7 @@ struct question {
     bool is_data;
 };
 enum {
-    /* A message is a generation and a flag: is_data in a question, "failed" in an answer. */
+    /* A message is a generation and a flag: is_data in a question, leaves_data() in an answer. */
     MESSAGE_BYTES = 9
 };
 
@@ -93,17 +93,23 @@ static struct {
     struct loop_post post;
     struct ctl_call call;
     struct loop *loop;
-    struct buf awaited;     /* The nodes that have yet to confirm, as struct topo_id. */
-    struct topo_id missing; /* A primary that has not confirmed deleting its keys. */
+    struct buf awaited;  /* The nodes that have yet to confirm, as struct topo_id. */
+    struct buf appliers; /* Those that have applied the change as primaries. */
     /* The deadline for confirmations (0 until the entry is applied), and when to ask again. */
     uint64_t until_ms, ask_at_ms;
     uint64_t latest_ms; /* A slow node can put the deadline off until then. */
-} run = {.awaited.tag = MEM_CLUSTER};
+} run = {.awaited.tag = MEM_CLUSTER, .appliers.tag = MEM_CLUSTER};
 
 static bool has_applied(uint64_t generation, bool is_data)
 {
     return topo_cluster_equal(own.cluster, newest->cluster) &&
            (is_data ? own.data : own.node) >= generation;
+}
+
+/* True if this node reports progress without having applied the data itself. */
+static bool leaves_data(void)
+{
+    return own.data_failed || own.data_follows;
 }
 
 static bool is_applying(uint64_t generation, bool is_data)
@@ -126,7 +132,7 @@ static void answer_questions(struct loop *l)
     size_t kept = 0;
     for (size_t i = 0; i < questions.len / sizeof *all; i++) {
         if (has_applied(all[i].generation, all[i].is_data))
-            send_message(l, all[i].node, META_HAS_APPLIED, all[i].generation, own.data_failed);
+            send_message(l, all[i].node, META_HAS_APPLIED, all[i].generation, leaves_data());
         else
             all[kept++] = all[i];
     }
@@ -156,14 +162,25 @@ static void end_proposal(void)
     run.proposal = NULL;
     run.until_ms = 0;
     buf_free(&run.awaited);
+    buf_free(&run.appliers);
     atomic_store(&p->ended, true);
     catalog__wake();
 }
 
-static bool serves_slots(const struct topology *t, struct topo_id id)
+/* Returns a group with slots whose primary has not applied the change, or NULL. That primary may
+ * have confirmed as a replica, and been promoted since. */
+static const struct topo_group *find_unconfirmed(const struct topology *t)
 {
-    const struct topo_group *g = topology_group_of(t, id);
-    return g != NULL && g->slots_count > 0 && topo_id_equal(g->primary, id);
+    const struct topo_id *first = (const void *)run.appliers.data;
+    size_t count = run.appliers.len / sizeof *first;
+    for (uint32_t i = 0; i < topology_groups(t); i++) {
+        const struct topo_group *g = topology_group_at(t, i);
+        size_t at = 0;
+        while (at < count && !topo_id_equal(first[at], g->primary))
+            at++;
+        if (g->slots_count > 0 && at == count) return g;
+    }
+    return NULL;
 }
 
 static bool is_reachable(struct loop *l, struct topo_id id)
@@ -173,20 +190,19 @@ static bool is_reachable(struct loop *l, struct topo_id id)
            (topo_id_equal(id, ctl_me(loop_ctl(l))) || loop_may_reach(l, id));
 }
 
-static void stop_awaiting(struct loop *l, size_t place, bool applied)
+static void stop_awaiting(size_t place, bool applied)
 {
     struct topo_id *all = (void *)run.awaited.data;
-    if (!applied && run.proposal->destroys && serves_slots(ctl_topology(loop_ctl(l)), all[place]))
-        run.missing = all[place];
+    if (applied) buf_add(&run.appliers, &all[place], sizeof *all);
     run.awaited.len -= sizeof *all;
     all[place] = all[run.awaited.len / sizeof *all];
 }
 
-static void take_answer(struct loop *l, struct topo_id from, bool failed)
+static void take_answer(struct topo_id from, bool failed)
 {
     const struct topo_id *all = (const void *)run.awaited.data;
     for (size_t i = run.awaited.len / sizeof *all; i-- > 0;)
-        if (topo_id_equal(all[i], from)) stop_awaiting(l, i, !failed);
+        if (topo_id_equal(all[i], from)) stop_awaiting(i, !failed);
 }
 
 static void wait_longer(struct loop *l)
@@ -204,7 +220,7 @@ static void ask_nodes(struct loop *l)
     run.ask_at_ms = loop_now_ms(l) + ASK_AGAIN_MS;
     for (size_t i = run.awaited.len / sizeof *all; i-- > 0;) {
         if (is_over || !is_reachable(l, all[i]))
-            stop_awaiting(l, i, false);
+            stop_awaiting(i, false);
         else if (!topo_id_equal(all[i], ctl_me(loop_ctl(l))))
             send_message(l, all[i], META_ASK_APPLIED, p->generation, p->is_data);
         else if (is_applying(p->generation, p->is_data))
@@ -216,16 +232,17 @@ static void confirm(struct loop *l)
 {
     struct proposal *p = run.proposal;
     if (loop_now_ms(l) >= run.ask_at_ms) ask_nodes(l);
-    if (has_applied(p->generation, p->is_data))
-        take_answer(l, ctl_me(loop_ctl(l)), own.data_failed);
+    if (has_applied(p->generation, p->is_data)) take_answer(ctl_me(loop_ctl(l)), leaves_data());
     if (run.awaited.len > 0) return;
-    if (!topo_id_is_none(run.missing)) {
+    const struct topo_group *missing =
+        p->destroys ? find_unconfirmed(ctl_topology(loop_ctl(l))) : NULL;
+    if (missing != NULL) {
         p->outcome = PROPOSAL_FAILED;
         (void)snprintf(
             p->error, sizeof p->error,
             "ERR It is dropped, but node %s has not confirmed that its keys are deleted. That node "
             "deletes them when it can: do not reuse the name before it is ready",
-            topo_id_hex(run.missing).text);
+            topo_id_hex(missing->primary).text);
     }
     end_proposal();
 }
@@ -235,7 +252,6 @@ static void begin_confirming(struct loop *l)
     const struct topology *t = ctl_topology(loop_ctl(l));
     for (uint32_t i = 0; i < topology_nodes(t); i++)
         buf_add(&run.awaited, &topology_node_at(t, i)->info.id, sizeof(struct topo_id));
-    run.missing = (struct topo_id){{0}};
     run.ask_at_ms = 0;
     run.latest_ms = loop_now_ms(l) + CONFIRM_SLOW_MS;
     run.until_ms = loop_now_ms(l) + (run.proposal->destroys ? CONFIRM_DELETE_MS : CONFIRM_MS);
@@ -399,7 +415,7 @@ static bool on_message(struct loop *l, const struct bus_node *from, uint16_t cha
     if (type == META_ASK_APPLIED)
         take_question(l, (struct question){from->id, generation, body.data[8] != 0});
     else if (run.until_ms != 0 && generation >= run.proposal->generation)
-        take_answer(l, from->id, body.data[8] != 0);
+        take_answer(from->id, body.data[8] != 0);
     return true;
 }
 

@@ -113,7 +113,7 @@ static void catch_up(struct worker *w)
                      now.node == want->generation && now.data == want->generation;
     cluster_definitions.pending = !has_caught_up || fails;
     if (now.node == told.node && now.data == told.data && now.data_failed == told.data_failed &&
-        now.data_waits == told.data_waits)
+        now.data_waits == told.data_waits && now.data_follows == told.data_follows)
         return;
     told = now;
     log__tell_progress(&told);

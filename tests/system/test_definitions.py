@@ -249,6 +249,23 @@ def test_changes_that_keep_coming_hold_up_neither_a_handover_nor_the_new_primary
         all_agree(group)
 
 
+def test_a_drop_is_not_acknowledged_for_a_new_primary_that_still_has_the_documents():
+    with start_cluster(primaries=2, replicas=1, shards=1) as cluster:
+        node, old = cluster.primaries
+        heir, key = in_sync([old, *cluster.replicas_of(old)])[1], key_of(old)
+        node.call("FT.CREATE", "idx", "SCHEMA", "t", "TEXT")
+        old.call("HSET", key, "t", "word")
+        for member in old, heir:
+            member.call("CLIENT", "PAUSE", 60000, "WRITE")
+        with node.client() as dropper:
+            dropper.send(encode(("FT.DROPINDEX", "idx", "DD")))
+            until(lambda: not node.call("FT._LIST"))
+            hand_over(heir)
+            assert b"has not confirmed that its keys are deleted" in dropper.read_raw()
+        heir.call("CLIENT", "UNPAUSE")
+        until(lambda: heir.error("EXISTS", key) == "" and heir.call("EXISTS", key) == 0)
+
+
 @pytest.mark.full
 def test_without_a_majority_nothing_is_defined():
     with start_cluster(primaries=3) as cluster:
