@@ -354,7 +354,9 @@ READ_ALL = b"local out = {} for i, k in ipairs(KEYS) do out[i] = redis.call('GET
 
 def transfer(db, a, b, amount):
     cmd_decrby(db, a, amount)
-    return cmd_incrby(db, b, amount)
+    total = cmd_incrby(db, b, amount)
+    # Lua's numbers are doubles, and the values of a late lap exceed 2^53.
+    return int(float(total)) if isinstance(total, int) else total
 
 
 def swap(db, a, b):

@@ -1,6 +1,6 @@
 """Random concurrent clients against real nodes, their histories judged; and against redis-server, which must raise no alarm.
 
-MOON_HISTORY_SECONDS: how long (short; `full` runs 1800). MOON_SEED replays the draws: the interleaving is the machine's.
+MOON_HISTORY_SECONDS: how long (short; `full` runs 600). MOON_SEED replays the draws: the interleaving is the machine's.
 MOON_HISTORY_PLACES="tuple=many versions=many" tries what workload.PLACES does not allow yet, "all=off tuple=many" nothing else.
 """
 import os
