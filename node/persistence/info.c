@@ -8,12 +8,29 @@
 #include "node/persistence/load.h"
 #include "node/persistence/saving.h"
 
+static void loading_fields(struct info_writer *w)
+{
+    uint64_t done, total;
+    int64_t elapsed_s = (clock_wall_us(&clock_real) - node.load.start_wall_us) / 1000000;
+    load_progress(&done, &total);
+    info_i64(w, "loading_start_time", node.load.start_wall_us / 1000000);
+    info_u64(w, "loading_total_bytes", total);
+    info_i64(w, "loading_rdb_used_mem", 0);
+    info_u64(w, "loading_loaded_bytes", done);
+    info_f2(w, "loading_loaded_perc", total > 0 ? (double)done * 100 / (double)total : 0);
+    /* As in Redis, assume that the remaining bytes load at the average rate so far. */
+    info_i64(w, "loading_eta_seconds",
+             elapsed_s == 0 ? 1 : (int64_t)((uint64_t)elapsed_s * (total - done) / (done + 1)));
+}
+
 void loading_info(struct info_writer *w, const struct info_sums *t)
 {
     (void)t;
     bool syncs = atomic_load(&node.role_limits) & ROLE_LOADING;
-    info_i64(w, "loading", node_loading() || syncs);
+    bool loads = node_loading(); /* It is read once, because the load may end meanwhile. */
+    info_i64(w, "loading", loads || syncs);
     info_i64(w, "async_loading", node.load.syncs && !syncs);
+    if (loads) loading_fields(w);
     struct checkpoint_facts c;
     struct dump_facts d;
     checkpoint_facts(&c);
@@ -44,21 +61,6 @@ void snapshot_info(struct info_writer *w, const struct info_sums *t)
     if (import_unread_files()[0] != 0) info_str(w, "redis_files_not_read", import_unread_files());
 }
 
-static void loading_fields(struct info_writer *w)
-{
-    uint64_t done, total;
-    int64_t elapsed_s = (clock_wall_us(&clock_real) - node.load.start_wall_us) / 1000000;
-    load_progress(&done, &total);
-    info_i64(w, "loading_start_time", node.load.start_wall_us / 1000000);
-    info_u64(w, "loading_total_bytes", total);
-    info_i64(w, "loading_rdb_used_mem", 0);
-    info_u64(w, "loading_loaded_bytes", done);
-    info_f2(w, "loading_loaded_perc", total > 0 ? (double)done * 100 / (double)total : 0);
-    /* As in Redis, assume that the remaining bytes load at the average rate so far. */
-    info_i64(w, "loading_eta_seconds",
-             elapsed_s == 0 ? 1 : (int64_t)((uint64_t)elapsed_s * (total - done) / (done + 1)));
-}
-
 void aof_info(struct info_writer *w, const struct info_sums *t)
 {
     const struct shard_log_stats *j = &t->log;
@@ -74,7 +76,6 @@ void aof_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "aof_rewrites", c.count);
     info_u64(w, "aof_rewrites_consecutive_failures", c.failures);
     info_str(w, "aof_last_write_status", j->refusing ? "err" : "ok");
-    if (node_loading()) loading_fields(w);
     if (j->is_on == 0) return;
     info_u64(w, "aof_current_size", c.bytes);
     info_u64(w, "aof_base_size", c.base_bytes);
