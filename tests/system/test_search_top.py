@@ -170,3 +170,13 @@ def test_many_hits_of_documents_with_several_vectors_are_merged_in_slices(shards
             found = c.call("FT.SEARCH", "i", query, "RETURN", 1, "d", "SORTBY", "d", "LIMIT", 0, docs, *origin)
             assert (found[0], found[1::2]) == (count, [b"%d" % i for i in range(count)])
             assert [float(fields[1]) for fields in found[2::2]] == pytest.approx([i * i for i in range(count)], rel=1e-6)
+
+
+def test_the_fields_of_all_hits_together_count_for_the_work_budget():
+    with start_moon(shards=2) as node, node.client() as c:
+        c.call("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC")
+        c.pipeline([("HSET", i, "n", i, "text", "x" * 1000) for i in range(30000)])
+        c.call("CONFIG", "SET", "maxmemory-work", "16mb")
+        assert c.call_raw("FT.SEARCH", "i", "*", "LIMIT", 0, 30000).startswith(b"-OOM the request needs more working memory")
+        for _ in range(4):  # Nothing stays counted.
+            assert len(c.call("FT.SEARCH", "i", "*", "LIMIT", 0, 5000)) == 1 + 2 * 5000

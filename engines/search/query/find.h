@@ -14,6 +14,7 @@
 #include "engines/search/query/show.h"
 #include "engines/search/question.h"
 #include "engines/search/search.h"
+#include "shard/base/budget.h"
 
 /* What a shard returns with each hit. The question of a node of an older version names no mode. */
 enum find_mode { FIND_KEYS, FIND_STAMPS, FIND_FIELDS };
@@ -202,6 +203,8 @@ struct asking {
     struct kept_parts parts;
     uint32_t loaded;      /* The fields of so many hits have been asked for. */
     struct loaded *loads; /* The answers in which those fields lie, the latest first. */
+    size_t loaded_bytes;  /* The size of those answers, which `memory` accounts for. */
+    struct work_memory memory;
     struct bytes *fields; /* By hit, once all are loaded. */
     /* These two are kept only for `then`. Versions are by part, or NULL if an older node sent none. */
     struct bytes question;

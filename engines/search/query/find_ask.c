@@ -22,6 +22,8 @@ static void free_loads(struct asking *a)
         kept_parts_free(&a->loads->parts);
     }
     a->loaded = 0;
+    a->loaded_bytes = 0;
+    work_memory_release(&a->memory);
 }
 
 void asking_free(struct asking *a)
@@ -333,12 +335,15 @@ static uint32_t next_load(const struct asking *a)
     return left < LOADED_AT_ONCE ? left : LOADED_AT_ONCE;
 }
 
+/* Returns the parts as they are kept, or NULL if they exceed the work budget. */
 static const struct bytes *keep_load(struct asking *a, const struct bytes *parts, uint32_t count)
 {
     struct loaded *kept = arena_alloc(&a->arena, sizeof *kept);
     *kept = (struct loaded){a->loads, keep_parts(parts, count, true, &a->arena)};
     a->loads = kept;
-    return kept->parts.v;
+    for (uint32_t i = 0; i < count; i++)
+        a->loaded_bytes += parts[i].len;
+    return work_memory_resize(&a->memory, a->loaded_bytes) ? kept->parts.v : NULL;
 }
 
 /* Returns true if all the hits that were asked for have their fields now. */
@@ -373,7 +378,13 @@ static void join_load(struct call *c, void *arg, const struct bytes *parts, uint
         asking_free(a);
         return;
     }
-    bool is_whole = take_load(a, has_long_reply(a) ? keep_load(a, part, count) : part, count);
+    const struct bytes *kept = has_long_reply(a) ? keep_load(a, part, count) : part;
+    if (kept == NULL) {
+        reply_error(c->reply, ERR_BUDGET);
+        asking_free(a);
+        return;
+    }
+    bool is_whole = take_load(a, kept, count);
     if (!is_whole && !a->reads_at_match && !a->find.has_as_of)
         search_again(c, a);
     else if (a->loaded < a->hits.count)
@@ -591,6 +602,7 @@ struct asking *asking_new(struct call *c, const struct bytes *argv, uint32_t arg
     bool ok = find_read(&a->find, a->argv, a->argc, &a->arena, &why) &&
               find_read_query(&a->find, &a->query, &a->arena, &why) && fit_limit(&a->find, &why);
     if (ok) {
+        a->memory = work_memory_for(a->find.index);
         a->yields_count = match_yield_names(&a->query, &a->arena, a->yields);
         a->reads_at_match = a->find.explains_score;
     } else {
