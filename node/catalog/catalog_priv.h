@@ -126,7 +126,7 @@ struct progress {
     uint64_t node, data;
     bool data_failed;
     bool data_follows; /* The node is a replica, and leaves the data to its primary. */
-    /* The node applies no data for now: it may not write, or its own definitions are yet to be
+    /* The node cannot apply data at present: it may not write, or its own definitions are yet to be
      * merged. That merge may be queued behind the very change that waits for this node. */
     bool data_waits;
 };
