@@ -91,11 +91,11 @@ struct change_kind {
     /* Primaries apply the change through their WAL. Otherwise every node applies it directly. */
     bool is_data;
     bool only_reads;
-    /* It may delete keys. A handover waits for it, so that they are gone before its reply. */
-    bool may_destroy;
 };
 /* Sends a client's change to the queue on worker 0. Called on the connection's worker. */
 void change__send(struct call *c, const struct change_kind *kind);
+/* Returns true if a change of the node's own would propose nothing at present. */
+bool change__is_empty(const struct change_kind *kind);
 /* Queues a change that the node makes on its own initiative, ahead of those of clients. There is
  * one at a time; returns false if another is pending. */
 bool change__begin_own(const struct change_kind *kind, void (*done)(bool ok));

@@ -273,6 +273,15 @@ void change__go_on(void)
 
 /* ---- queueing changes */
 
+bool change__is_empty(const struct change_kind *kind)
+{
+    struct pending *c = pending_new(kind, NULL, 0);
+    plan(c);
+    bool is_empty = !has_failed(c) && c->edit->count == 0;
+    pending_free(c);
+    return is_empty;
+}
+
 bool change__begin_own(const struct change_kind *kind, void (*done)(bool ok))
 {
     if (has_own || node.stopping) return false;
@@ -320,7 +329,7 @@ static void reply(struct call *call, void *arg, const struct bytes *parts, uint3
 {
     struct pending *c = arg;
     (void)parts, (void)count;
-    handover_exempt[c->asker] -= !c->kind->may_destroy;
+    handover_exempt[c->asker]--;
     if (call->conn != NULL) {
         count_changes(call_conn(call), -1);
         reply_raw(call->reply, buf_bytes(&c->reply));
@@ -334,7 +343,7 @@ void change__send(struct call *call, const struct change_kind *kind)
     c->spec = commands_by_id(call->spec->id);
     c->proto = call_conn(call)->session.proto;
     c->asker = call_conn(call)->worker->index;
-    handover_exempt[c->asker] += !kind->may_destroy;
+    handover_exempt[c->asker]++;
     count_changes(call_conn(call), 1);
     worker_ask(call, 0, kind->only_reads ? reads : arrives, reply, c);
 }

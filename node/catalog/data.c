@@ -208,12 +208,16 @@ static void merge_done(bool ok)
     catalog__wake();
 }
 
+static const struct change_kind merge = {.plan = plan_merge, .is_data = true};
+
+/* An empty merge, which is the usual one, is not queued. The change ahead of it may be waiting for
+ * this node, which applies nothing until it has merged. */
 static void list_own(struct worker *w)
 {
     data.have = defs_new();
     listing__add(&w->shard, data.have);
     defs_seal(data.have);
-    data.merge = data.have->count > 0 ? MERGE_DUE : MERGE_DONE;
+    data.merge = data.have->count == 0 || change__is_empty(&merge) ? MERGE_DONE : MERGE_DUE;
     if (data.merge == MERGE_DONE) memory__set_merged(MERGED_DATA);
 }
 
@@ -238,7 +242,6 @@ static void take_role(const struct worker *w)
 
 void data__go_on(struct worker *w)
 {
-    static const struct change_kind merge = {.plan = plan_merge, .is_data = true};
     take_role(w);
     if (data.link != NULL) read_replies();
     if (data.role == ROLE_APPLIES &&

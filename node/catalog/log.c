@@ -81,8 +81,13 @@ struct question {
     bool is_data;
 };
 enum {
-    /* A message is a generation and a flag: is_data in a question, leaves_data() in an answer. */
+    /* A message is a generation and a byte: is_data in a question, an enum answer in an answer. */
     MESSAGE_BYTES = 9
+};
+enum answer {
+    ANSWER_APPLIED,
+    ANSWER_UNABLE, /* The node is loading, failing or silent, and applies the data later. */
+    ANSWER_FOLLOWS /* The node is a replica, and leaves the data to its primary. */
 };
 
 static struct progress own;
@@ -93,12 +98,13 @@ static struct {
     struct loop_post post;
     struct ctl_call call;
     struct loop *loop;
-    struct buf awaited;  /* The nodes that have yet to confirm, as struct topo_id. */
-    struct buf appliers; /* Those that have applied the change as primaries. */
+    struct buf awaited;   /* The nodes that have yet to confirm, as struct topo_id. */
+    struct buf appliers;  /* Those that have applied the change as primaries. */
+    struct buf followers; /* Those that have answered as replicas. */
     /* The deadline for confirmations (0 until the entry is applied), and when to ask again. */
     uint64_t until_ms, ask_at_ms;
     uint64_t latest_ms; /* A slow node can put the deadline off until then. */
-} run = {.awaited.tag = MEM_CLUSTER, .appliers.tag = MEM_CLUSTER};
+} run = {.awaited.tag = MEM_CLUSTER, .appliers.tag = MEM_CLUSTER, .followers.tag = MEM_CLUSTER};
 
 static bool has_applied(uint64_t generation, bool is_data)
 {
@@ -106,10 +112,10 @@ static bool has_applied(uint64_t generation, bool is_data)
            (is_data ? own.data : own.node) >= generation;
 }
 
-/* True if this node reports progress without having applied the data itself. */
-static bool leaves_data(void)
+static enum answer own_answer(void)
 {
-    return own.data_failed || own.data_follows;
+    if (own.data_follows) return ANSWER_FOLLOWS;
+    return own.data_failed ? ANSWER_UNABLE : ANSWER_APPLIED;
 }
 
 static bool is_applying(uint64_t generation, bool is_data)
@@ -118,9 +124,9 @@ static bool is_applying(uint64_t generation, bool is_data)
 }
 
 static void send_message(struct loop *l, struct topo_id to, uint8_t type, uint64_t generation,
-                         bool flag)
+                         uint8_t detail)
 {
-    uint8_t body[MESSAGE_BYTES] = {[8] = flag};
+    uint8_t body[MESSAGE_BYTES] = {[8] = detail};
     memcpy(body, &generation, sizeof generation);
     if (loop_link(l, to))
         (void)bus_send(loop_bus(l), to, BUS_META, type, bytes_view(body, sizeof body));
@@ -132,7 +138,7 @@ static void answer_questions(struct loop *l)
     size_t kept = 0;
     for (size_t i = 0; i < questions.len / sizeof *all; i++) {
         if (has_applied(all[i].generation, all[i].is_data))
-            send_message(l, all[i].node, META_HAS_APPLIED, all[i].generation, leaves_data());
+            send_message(l, all[i].node, META_HAS_APPLIED, all[i].generation, own_answer());
         else
             all[kept++] = all[i];
     }
@@ -163,22 +169,25 @@ static void end_proposal(void)
     run.until_ms = 0;
     buf_free(&run.awaited);
     buf_free(&run.appliers);
+    buf_free(&run.followers);
     atomic_store(&p->ended, true);
     catalog__wake();
 }
 
-/* Returns a group with slots whose primary has not applied the change, or NULL. That primary may
- * have confirmed as a replica, and been promoted since. */
+static bool is_among(const struct buf *nodes, struct topo_id id)
+{
+    const struct topo_id *all = (const void *)nodes->data;
+    for (size_t i = 0; i < nodes->len / sizeof id; i++)
+        if (topo_id_equal(all[i], id)) return true;
+    return false;
+}
+
+/* Returns a group with slots whose primary has not applied the change, or NULL. */
 static const struct topo_group *find_unconfirmed(const struct topology *t)
 {
-    const struct topo_id *first = (const void *)run.appliers.data;
-    size_t count = run.appliers.len / sizeof *first;
     for (uint32_t i = 0; i < topology_groups(t); i++) {
         const struct topo_group *g = topology_group_at(t, i);
-        size_t at = 0;
-        while (at < count && !topo_id_equal(first[at], g->primary))
-            at++;
-        if (g->slots_count > 0 && at == count) return g;
+        if (g->slots_count > 0 && !is_among(&run.appliers, g->primary)) return g;
     }
     return NULL;
 }
@@ -190,19 +199,20 @@ static bool is_reachable(struct loop *l, struct topo_id id)
            (topo_id_equal(id, ctl_me(loop_ctl(l))) || loop_may_reach(l, id));
 }
 
-static void stop_awaiting(size_t place, bool applied)
+static void stop_awaiting(size_t place, enum answer answer)
 {
     struct topo_id *all = (void *)run.awaited.data;
-    if (applied) buf_add(&run.appliers, &all[place], sizeof *all);
+    if (answer == ANSWER_APPLIED) buf_add(&run.appliers, &all[place], sizeof *all);
+    if (answer == ANSWER_FOLLOWS) buf_add(&run.followers, &all[place], sizeof *all);
     run.awaited.len -= sizeof *all;
     all[place] = all[run.awaited.len / sizeof *all];
 }
 
-static void take_answer(struct topo_id from, bool failed)
+static void take_answer(struct topo_id from, enum answer answer)
 {
     const struct topo_id *all = (const void *)run.awaited.data;
     for (size_t i = run.awaited.len / sizeof *all; i-- > 0;)
-        if (topo_id_equal(all[i], from)) stop_awaiting(i, !failed);
+        if (topo_id_equal(all[i], from)) stop_awaiting(i, answer);
 }
 
 static void wait_longer(struct loop *l)
@@ -220,7 +230,7 @@ static void ask_nodes(struct loop *l)
     run.ask_at_ms = loop_now_ms(l) + ASK_AGAIN_MS;
     for (size_t i = run.awaited.len / sizeof *all; i-- > 0;) {
         if (is_over || !is_reachable(l, all[i]))
-            stop_awaiting(i, false);
+            stop_awaiting(i, ANSWER_UNABLE);
         else if (!topo_id_equal(all[i], ctl_me(loop_ctl(l))))
             send_message(l, all[i], META_ASK_APPLIED, p->generation, p->is_data);
         else if (is_applying(p->generation, p->is_data))
@@ -228,11 +238,27 @@ static void ask_nodes(struct loop *l)
     }
 }
 
+/* Awaits those nodes again that have answered as replicas and are primaries now. During a
+ * handover both members can answer so, and then neither has applied the change. */
+static void await_promoted(const struct topology *t)
+{
+    struct topo_id *all = (void *)run.followers.data;
+    for (uint32_t g = 0; g < topology_groups(t); g++) {
+        for (size_t i = run.followers.len / sizeof *all; i-- > 0;) {
+            if (!topo_id_equal(all[i], topology_group_at(t, g)->primary)) continue;
+            buf_add(&run.awaited, &all[i], sizeof *all);
+            run.followers.len -= sizeof *all;
+            all[i] = all[run.followers.len / sizeof *all];
+        }
+    }
+}
+
 static void confirm(struct loop *l)
 {
     struct proposal *p = run.proposal;
     if (loop_now_ms(l) >= run.ask_at_ms) ask_nodes(l);
-    if (has_applied(p->generation, p->is_data)) take_answer(ctl_me(loop_ctl(l)), leaves_data());
+    if (has_applied(p->generation, p->is_data)) take_answer(ctl_me(loop_ctl(l)), own_answer());
+    if (run.awaited.len == 0 && p->is_data) await_promoted(ctl_topology(loop_ctl(l)));
     if (run.awaited.len > 0) return;
     const struct topo_group *missing =
         p->destroys ? find_unconfirmed(ctl_topology(loop_ctl(l))) : NULL;
@@ -415,7 +441,7 @@ static bool on_message(struct loop *l, const struct bus_node *from, uint16_t cha
     if (type == META_ASK_APPLIED)
         take_question(l, (struct question){from->id, generation, body.data[8] != 0});
     else if (run.until_ms != 0 && generation >= run.proposal->generation)
-        take_answer(from->id, body.data[8] != 0);
+        take_answer(from->id, (enum answer)body.data[8]);
     return true;
 }
 

@@ -11,10 +11,6 @@
     {                                                                                              \
         .plan = (planner_), .is_data = true                                                        \
     }
-#define DROP(planner_)                                                                             \
-    {                                                                                              \
-        .plan = (planner_), .is_data = true, .may_destroy = true                                   \
-    }
 
 static const struct rule {
     const char *command, *sub;
@@ -35,12 +31,12 @@ static const struct rule {
     {"graph.udf", "flush", {0}, false},
     {"ft.create", NULL, DATA(indexes__create), true},
     {"ft.alter", NULL, DATA(indexes__alter), true},
-    {"ft.dropindex", NULL, DROP(indexes__drop), true},
-    {"ft.drop", NULL, DROP(indexes__drop), true},
+    {"ft.dropindex", NULL, DATA(indexes__drop), true},
+    {"ft.drop", NULL, DATA(indexes__drop), true},
     {"ft._createifnx", NULL, DATA(indexes__create), true},
     {"ft._alterifnx", NULL, DATA(indexes__alter), true},
-    {"ft._dropindexifx", NULL, DROP(indexes__drop), true},
-    {"ft._dropifx", NULL, DROP(indexes__drop), true},
+    {"ft._dropindexifx", NULL, DATA(indexes__drop), true},
+    {"ft._dropifx", NULL, DATA(indexes__drop), true},
     {"ft._aliasaddifnx", NULL, DATA(indexes__alias_add), true},
     {"ft._aliasdelifx", NULL, DATA(indexes__alias_delete), true},
     {"ft.aliasadd", NULL, DATA(indexes__alias_add), true},
@@ -51,7 +47,7 @@ static const struct rule {
     {"ft.dictdel", NULL, DATA(indexes__words_delete), true},
     {"ws", "create", DATA(tenants__create), false},
     {"ws", "quota", DATA(tenants__quota), false},
-    {"ws", "drop", DROP(tenants__drop), false},
+    {"ws", "drop", DATA(tenants__drop), false},
     {"temporal.retain", NULL, DATA(tenants__retain), false},
 };
 static struct cmd_spec sent[COUNT_OF(rules)], applied[COUNT_OF(rules)];

@@ -1,9 +1,11 @@
 """Users, functions, indexes, workspaces, retention rules and settings belong to the cluster, not to a node."""
+import contextlib
 import functools
 import itertools
 import json
 import os
 import random
+import select
 import shutil
 import signal
 import threading
@@ -249,21 +251,63 @@ def test_changes_that_keep_coming_hold_up_neither_a_handover_nor_the_new_primary
         all_agree(group)
 
 
-def test_a_drop_is_not_acknowledged_for_a_new_primary_that_still_has_the_documents():
+@contextlib.contextmanager
+def before_a_handover():
+    """A primary, another one with a document of the index `idx`, the replica of that one, and the document's key."""
     with start_cluster(primaries=2, replicas=1, shards=1) as cluster:
-        node, old = cluster.primaries
+        other, old = cluster.primaries
         heir, key = in_sync([old, *cluster.replicas_of(old)])[1], key_of(old)
-        node.call("FT.CREATE", "idx", "SCHEMA", "t", "TEXT")
+        other.call("FT.CREATE", "idx", "SCHEMA", "t", "TEXT")
         old.call("HSET", key, "t", "word")
-        for member in old, heir:
-            member.call("CLIENT", "PAUSE", 60000, "WRITE")
-        with node.client() as dropper:
-            dropper.send(encode(("FT.DROPINDEX", "idx", "DD")))
-            until(lambda: not node.call("FT._LIST"))
-            hand_over(heir)
-            assert b"has not confirmed that its keys are deleted" in dropper.read_raw()
+        yield other, old, heir, key
+
+
+def pause_writes(*nodes):
+    """A paused primary applies no definitions."""
+    for node in nodes:
+        node.call("CLIENT", "PAUSE", 60000, "WRITE")
+
+
+def stays_unanswered(client):
+    return not select.select([client.socket], [], [], 0.7)[0]
+
+
+def test_a_change_waits_for_a_node_that_has_become_primary_meanwhile():
+    with before_a_handover() as (other, old, heir, _), other.client() as changer:
+        pause_writes(old, heir)
+        changer.send(encode(("FT.DICTADD", "words", "ant")))
+        until(lambda: other.error("FT.DICTDUMP", "words") == "")
+        hand_over(heir)
+        assert stays_unanswered(changer)
         heir.call("CLIENT", "UNPAUSE")
-        until(lambda: heir.error("EXISTS", key) == "" and heir.call("EXISTS", key) == 0)
+        assert changer.read_raw() == b":1\r\n"
+        assert heir.call("FT.DICTDUMP", "words") == [b"ant"]
+
+
+@pytest.mark.parametrize("through", ["old", "heir"])
+def test_a_drop_through_either_member_goes_on_across_their_handover(through):
+    with before_a_handover() as (other, old, heir, key), {"old": old, "heir": heir}[through].client() as dropper:
+        paused, witness = (other, old) if through == "old" else (old, other)
+        pause_writes(paused)
+        dropper.send(encode(("FT.DROPINDEX", "idx", "DD")))
+        until(lambda: not witness.call("FT._LIST"))
+        began = time.monotonic()
+        hand_over(heir)
+        paused.call("CLIENT", "UNPAUSE")
+        assert dropper.read_raw() == b"+OK\r\n"
+        assert time.monotonic() - began < 30  # A drop that waits in vain takes a minute.
+        assert heir.call("EXISTS", key) == 0
+
+
+def test_a_drop_is_not_acknowledged_for_a_new_primary_that_still_has_the_documents():
+    with before_a_handover() as (other, old, heir, _), other.client() as dropper:
+        pause_writes(old, heir)
+        dropper.send(encode(("FT.DROPINDEX", "idx", "DD")))
+        until(lambda: not other.call("FT._LIST"))
+        hand_over(heir)
+        assert stays_unanswered(dropper)
+        heir.kill()
+        assert b"has not confirmed that its keys are deleted" in dropper.read_raw()
 
 
 @pytest.mark.full
