@@ -103,7 +103,7 @@ static bool flush_slot(struct exec *x, uint16_t slot)
     return true;
 }
 
-/* Returns false after replying an error. If the WAL had no room, the earlier slots are empty. */
+/* Returns false after replying an error. If the WAL got no memory, the earlier slots are empty. */
 static bool flush_slots(struct exec *x, struct choice *c)
 {
     bool ok = none_is_moving(x, c);
