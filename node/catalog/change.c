@@ -101,7 +101,8 @@ static void run_planner(struct pending *c, planner *run)
                      .edit = c->edit,
                      .reply = &reply,
                      .excused = &c->excused};
-    if (run == c->kind->plan && c->edit != NULL) plan__prune_tombstones(&p);
+    /* Only clients' changes prune, so that a merge of nothing stays empty. */
+    if (run == c->kind->plan && c->edit != NULL && c->ask != NULL) plan__prune_tombstones(&p);
     run(&p);
     c->destroys |= p.destroys;
 }

@@ -258,7 +258,7 @@ static void confirm(struct loop *l)
     struct proposal *p = run.proposal;
     if (loop_now_ms(l) >= run.ask_at_ms) ask_nodes(l);
     if (has_applied(p->generation, p->is_data)) take_answer(ctl_me(loop_ctl(l)), own_answer());
-    if (run.awaited.len == 0 && p->is_data) await_promoted(ctl_topology(loop_ctl(l)));
+    if (p->is_data) await_promoted(ctl_topology(loop_ctl(l)));
     if (run.awaited.len > 0) return;
     const struct topo_group *missing =
         p->destroys ? find_unconfirmed(ctl_topology(loop_ctl(l))) : NULL;
