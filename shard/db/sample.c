@@ -84,9 +84,10 @@ void db_sample(const struct keyspace *ks, uint8_t db, bool expiring, uint32_t wa
     if ((expiring ? d->expires : d->keys) == 0) return;
     struct sample s = {
         .db = d, .rng = rng, .each = each, .ctx = ctx, .expiring = expiring, .want = want};
-    /* By the number of keys, a slot with many is found. By chance, expiring keys are found beside a slot full of others. */
-    uint32_t first = expiring && rng_below(rng, 2) == 0 ? (uint32_t)rng_below(rng, SLOT_COUNT)
-                                                        : db__random_slot(d, rng);
+    /* Drawing by the number of keys finds a slot with many. Drawing by chance finds expiring keys
+     * beside a slot full of others, so it is done only as far as there are others. */
+    bool by_chance = expiring && rng_below(rng, 2 * d->keys) < d->keys - d->expires;
+    uint32_t first = by_chance ? (uint32_t)rng_below(rng, SLOT_COUNT) : db__random_slot(d, rng);
     take_slots(&s, first, SLOT_COUNT);
     take_slots(&s, 0, first);
 }

@@ -542,6 +542,32 @@ static void test_samples(void **state)
     end(ks);
 }
 
+static void note_slot(void *ctx, uint16_t slot, struct record *r)
+{
+    (void)r;
+    *(uint16_t *)ctx = slot;
+}
+
+/* If all keys expire, the slot that has a quarter of them gets a quarter of the samples. */
+static void test_expiring_samples_go_where_the_keys_are(void **state)
+{
+    (void)state;
+    enum { COUNT = 3000, DRAWS = 4000 };
+    struct keyspace *ks = start(COUNT);
+    struct rng rng;
+    rng_seed(&rng, 7);
+    for (uint32_t n = 0; n < COUNT; n++)
+        assert_true(set(ks, n, 0, 5000));
+    uint32_t in_large_slot = 0;
+    for (uint32_t i = 0; i < DRAWS; i++) {
+        uint16_t slot = SLOT_COUNT;
+        db_sample(ks, 0, true, 1, &rng, note_slot, &slot);
+        in_large_slot += slot == keys[0].key[0].slot;
+    }
+    assert_in_range(in_large_slot, DRAWS / 5, DRAWS * 3 / 10);
+    end(ks);
+}
+
 static void test_a_record_is_held_until_it_goes(void **state)
 {
     (void)state;
@@ -779,6 +805,7 @@ int main(void)
         cmocka_unit_test(test_slot_each),
         cmocka_unit_test(test_random_is_fair),
         cmocka_unit_test(test_samples),
+        cmocka_unit_test(test_expiring_samples_go_where_the_keys_are),
         cmocka_unit_test(test_a_record_is_held_until_it_goes),
         cmocka_unit_test(test_bytes_per_slot),
         cmocka_unit_test(test_bytes_of_overlapping_entries),
