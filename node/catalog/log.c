@@ -138,7 +138,8 @@ static void answer_questions(struct loop *l)
     size_t kept = 0;
     for (size_t i = 0; i < questions.len / sizeof *all; i++) {
         if (has_applied(all[i].generation, all[i].is_data))
-            send_message(l, all[i].node, META_HAS_APPLIED, all[i].generation, own_answer());
+            send_message(l, all[i].node, META_HAS_APPLIED, all[i].generation,
+                         (uint8_t)own_answer());
         else
             all[kept++] = all[i];
     }
