@@ -21,6 +21,7 @@ enum node_phase {
     /* Imports keys from redis-server's files. NODE_FOLLOWS then replays their commands. */
     NODE_IMPORTS,
     NODE_FOLLOWS,
+    NODE_READIES,
     NODE_SERVES
 };
 /* Reasons to refuse requests (replication/role.h). They are bits of one integer, so a primary

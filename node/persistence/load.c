@@ -6,6 +6,7 @@
  *   REPLAYS   waits                              replays its slots in time slices
  *   OPENS     begins a generation, waits         opens its log
  *   IMPORTS, FOLLOWS: only when Redis's files are imported (import/start.c)
+ *   READIES   waits                              starts its indexes, history and expiry
  *   SERVES    waits                              worker 0 accepts clients, if it does not yet
  *
  * Shutdown can interrupt any phase, and the WAL is not modified before replay has finished. If
@@ -231,10 +232,11 @@ static bool load_node(struct io *io, const sigset_t *signals, bool *failed_out)
     node.load.start_wall_us = clock_wall_us(&clock_real);
     node.load.source = "log";
     if (config.appendonly && !load_data(io, signals, failed_out)) return false;
-    enter_phase(NODE_OPENS);
-    *failed_out = !wait_workers(signals, "opening") && !atomic_load(&node.stopping);
+    *failed_out = !load_step(NODE_OPENS, signals, "opening") && !atomic_load(&node.stopping);
     if (*failed_out || atomic_load(&node.stopping)) return false;
     *failed_out = !import_run(io, signals) && !atomic_load(&node.stopping);
+    if (*failed_out || atomic_load(&node.stopping)) return false;
+    *failed_out = !load_step(NODE_READIES, signals, "preparing") && !atomic_load(&node.stopping);
     if (*failed_out || atomic_load(&node.stopping)) return false;
     /* Clients may be served from here on. Leave shutdown signals pending for the normal shutdown
      * path, which saves data and hands over. */
@@ -369,6 +371,18 @@ bool load_take(struct worker *w, enum node_phase phase, bool (*step)(struct work
     return true;
 }
 
+/* All shards do this before any serves, because a transaction runs on the shards of other workers
+ * whether or not those have noticed that the load has ended. */
+static bool make_ready(struct worker *w)
+{
+    search_set_loading(&w->shard, false);
+    temporal_start(&w->shard);
+    /* Start expiry only now: until the load ends, later commands may still need keys that have
+     * expired. */
+    shard_start_upkeep(&w->shard);
+    return true;
+}
+
 static void follow(struct worker *w, struct loading *l)
 {
     if (config.appendonly) {
@@ -381,13 +395,8 @@ static void follow(struct worker *w, struct loading *l)
     bool ok = worker__open_log(w);
     if (ok && w->index == 0) ok = cluster_claim_slots(w);
     report(ok);
-    if (!import_follow(w)) return;
+    if (!import_follow(w) || !load_take(w, NODE_READIES, make_ready)) return;
     if (!await(w, NODE_SERVES)) return;
-    search_set_loading(&w->shard, false);
-    temporal_start(&w->shard);
-    /* Start expiry only now: until the load ends, later commands may still need keys that have
-     * expired. */
-    shard_start_upkeep(&w->shard);
     accept_clients(l);
     report(!l->failed);
 }

@@ -8,7 +8,7 @@
 
 #include "node/worker.h"
 
-/* ---- Helpers with which import/start.c adds load phases between NODE_OPENS and NODE_SERVES. */
+/* ---- Helpers with which import/start.c adds load phases between NODE_OPENS and NODE_READIES. */
 
 /* Makes all workers run a phase, and waits for them. Call it on the main thread. Returns false
  * if one failed or the node is shutting down. */

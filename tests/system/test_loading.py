@@ -16,6 +16,7 @@ from moonlib.server import Server, free_port, moon_binary, start_moon, start_ora
 from moonlib.setups import FULL, IOS, meeting, usually
 from moonlib.together import client_of, together, until, until_at_rest
 from moonlib.watch import Stopwatch, used_memory
+from test_search_saved import checkpoint
 
 KEYS = 20000
 LOADING = b"-LOADING Redis is loading the dataset in memory\r\n"
@@ -466,3 +467,50 @@ def test_requests_that_arrive_while_the_log_is_opened_stay_apart(data, tmp_path,
             until_at_rest(node.server.pid)  # so that each is read into the buffer of the one before
         order.unlink()
         assert [c.read_raw(60).split()[-1] for c in clients] == [b"0", b"1", b"2"]
+
+
+def first_transaction(c, commands):
+    """Sends it without a pause, so that it runs the moment the load ends."""
+    def attempt():
+        reply = c.pipeline([("MULTI",), *commands, ("EXEC",)])[-1]
+        assert isinstance(reply, list) or "EXECABORT" in str(reply), reply
+        return isinstance(reply, list) and reply
+
+    return until(attempt, pause=0)
+
+
+@pytest.fixture(scope="module", name="indexed")
+def fixture_indexed(tmp_path_factory):
+    """A checkpoint with the saved words of 300 documents, and a rule that keeps the history of counters."""
+    folder = tmp_path_factory.mktemp("indexed")
+    with start_moon(shards=16, appendonly="yes", folder=str(folder)) as node, node.client() as c:
+        c.call("FT.CREATE", "i", "PREFIX", 1, "doc:", "SCHEMA", "t", "TEXT")
+        c.call("TEMPORAL.RETAIN", "counter:", 86400000)
+        c.pipeline([("HSET", f"doc:{i}", "t", f"word w{i}") for i in range(300)])
+        checkpoint(c)
+    return folder
+
+
+@contextlib.contextmanager
+def first_transactions(indexed, tmp_path, commands):
+    """Yields a client, and the replies of those whose transactions waited for the end of a load."""
+    shutil.rmtree(tmp_path / "copy", ignore_errors=True)
+    replies = []
+    with Loading(indexed, tmp_path, shards=16, args=("--shard-threads", "all")) as node, node.client() as c:
+        senders = [client_of(node, lambda s: replies.append(first_transaction(s, commands))) for _ in range(4)]
+        together(*senders, lambda: c.call("CONFIG", "SET", "key-load-delay", 0))
+        yield c, replies
+
+
+@pytest.mark.parametrize("_round", range(5))
+def test_the_first_transaction_finds_the_index_of_every_shard_ready(indexed, tmp_path, _round):
+    reads = [("GET", f"k{i}") for i in range(60)]  # They keep the workers busy, so that some notice the end of the load late.
+    with first_transactions(indexed, tmp_path, [("FT.SEARCH", "i", "word", "LIMIT", 0, 0, "TIMEOUT", 20000), *reads]) as (_, replies):
+        assert [reply[0] for reply in replies] == [[300]] * 4
+
+
+@pytest.mark.parametrize("_round", range(5))
+def test_the_first_transaction_enters_the_history_of_every_shard(indexed, tmp_path, _round):
+    keys = [f"counter:{i}" for i in range(60)]
+    with first_transactions(indexed, tmp_path, [("INCR", key) for key in keys]) as (c, _):
+        assert [len(c.call("TEMPORAL.HISTORY", key)) for key in keys] == [4] * len(keys)
