@@ -254,6 +254,24 @@ def test_half_a_copy_is_never_read_nor_taken_for_whole(group):
     assert_equal(primary, replica)
 
 
+@pytest.mark.parametrize("script", ["return 1", "#!lua\nreturn 1"])
+def test_a_transaction_with_a_script_does_not_read_half_a_copy(group, script):
+    primary, replica, proxy = group
+    with reader(replica) as client:
+        assert client.pipeline([("MULTI",), ("EVAL", script, 0), ("KEYS", "*")])[-1] == b"QUEUED"
+        primary.call("CONFIG", "SET", "client-output-buffer-limit", "replica 1mb 0 0")
+        with proxy.cut():
+            write(primary, [("SET", "a", "right"), *(("SET", "hot", str(i) * 50_000) for i in range(60))])
+            soon(lambda: replication(primary)["flow_backlog_bytes"] < 2 << 20)
+            proxy.to_replica = lambda data: data.replace(b"right", b"wrong")  # The copy cannot end.
+        primary.call("CONFIG", "SET", "client-output-buffer-limit", "replica 256mb 0 0")
+        soon(lambda: replica.error("KEYS", "*").startswith("LOADING"))
+        reply = client.call_raw("EXEC")
+        proxy.to_replica = None
+    assert b"LOADING" in reply
+    assert_equal(primary, replica)
+
+
 def test_planned_failovers_over_tls_copy_nothing(tmp_path):
     certs = Certificates(tmp_path)
     args = [*STEADY, "--tls-cluster-name", "node", *certs.args(certs.make("node", "DNS:node"))]

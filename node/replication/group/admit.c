@@ -153,7 +153,9 @@ static bool replica_admits(struct conn *c, const struct request *rq, const struc
         dispatch_refuse(c, rq, "READONLY You can't write against a read only replica.");
         return false;
     }
-    if (loading && !writes && !(rq->spec->traits & TRAIT_SHOWS_PROGRESS)) {
+    /* A write gets READONLY instead. EXEC does not if only its scripts may write. */
+    bool is_write = rq->spec->spread == SPREAD_SCRIPT ? writes : rq->spec->flags & CMD_WRITE;
+    if (loading && !is_write && !(rq->spec->traits & TRAIT_SHOWS_PROGRESS)) {
         dispatch_refuse(c, rq, "LOADING Redis is loading the dataset in memory");
         return false;
     }
