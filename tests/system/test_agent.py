@@ -306,6 +306,7 @@ def test_copies_in_one_zone_are_named_and_then_spread():
         a2.call("CLUSTER", "REPLICATE", a1.id)
         b2.call("CLUSTER", "REPLICATE", b1.id)
         soon(lambda: b2.info()["groups_in_one_place"] == "2")
+        soon(lambda: "placement" in problems(a1))  # Each node hears of the others' zones in its own time.
         assert "in one zone" in moonctl(a1, "health", code=10).stdout
         declare(a1)
         assert cluster.replicas_of(a1) == [b2] and cluster.replicas_of(b1) == [a2] and not problems(a1)
