@@ -246,7 +246,8 @@ def test_the_file_shrinks_when_values_go(io):
         c.call("DEL", *(f"k{i}" for i in range(4000) if i % 10))
         until(lambda: space() < 14 * MB and count(c, "file_bytes") < 14 * MB)
         size = offload_file(node).stat().st_size
-        fill(c, range(4000, 5500), 8000)
+        for at in range(4000, 5500, 250):  # Values that trickle in leave blocks half empty, so they come in a few commands.
+            c.call("MSET", *(word for i in range(at, at + 250) for word in (f"k{i}", value(f"{i} 0", 8000))))
         until(lambda: count(c, "cold_keys") == 1900)
         check(c, [*range(0, 4000, 10), *range(4000, 5500, 7)], 8000)
         assert offload_file(node).stat().st_size < size + 8 * MB  # the holes are filled again
