@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from moonlib import offload
+from moonlib.cdc import commands_since
 from moonlib.psync import assert_equal, catch_up, follow, info
 from moonlib.resp import ReplyError
 from moonlib.server import ROOT, start_moon, start_oracle
@@ -212,10 +213,7 @@ def test_captured_changes_are_commands_that_make_the_same_document(c):
     c.call("JSON.SET", "k", "$", text(model.root))
     model.run(c, 200)
     c.pipeline([("JSON.SET", "e", "$", '{"a":1}'), ("JSON.MERGE", "e", "$", '{"a":null}')])
-    commands = []
-    while commands[-1:] != [[b"JSON.MERGE", b"e", b"$", b'{"a":null}']]:
-        cursor, *events = c.call("CDC.READ", "*", cursor, "FORMAT", "RESP")
-        commands += [event[3] for event in events]
+    commands = commands_since(c, cursor, [b"JSON.MERGE", b"e", b"$", b'{"a":null}'])
     assert all(command[0].startswith(b"JSON.") for command in commands)
     c.pipeline([("FLUSHALL",), *commands])
     assert c.call("JSON.MGET", "k", "e", ".") == [text(model.root), b"{}"]

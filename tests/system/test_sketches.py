@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from moonlib import offload
+from moonlib.cdc import commands_since
 from moonlib.psync import assert_equal, follow
 from moonlib.recorded import assert_as_recorded
 from moonlib.resp import ReplyError
@@ -110,13 +111,11 @@ def test_every_copy_is_equal(tmp_path):
 def test_captured_changes_make_the_same_values(node):
     c = node.client()
     c.call("FLUSHALL")
-    cursor, commands = c.call("CDC.READ", "*", "$")[0], []
+    cursor = c.call("CDC.READ", "*", "$")[0]
     make(c)
     change(c, random.Random(3))
     c.pipeline([("COPY", "b", "b2"), ("SET", "end", 1)])
-    while commands[-1:] != [[b"SET", b"end", b"1"]]:
-        cursor, *events = c.call("CDC.READ", "*", cursor, "FORMAT", "RESP")
-        commands += [event[3] for event in events]
+    commands = commands_since(c, cursor, [b"SET", b"end", b"1"])
     assert {command[1] for command in commands if command[0] == b"CDC.APPLY"} == {b"m2", b"d2"}
     digest = c.call("DEBUG", "DIGEST")
     c.pipeline([("FLUSHALL",), *commands])

@@ -5,6 +5,7 @@ import statistics
 
 import pytest
 
+from moonlib.cdc import commands_since
 from moonlib.cluster import start_cluster
 from moonlib.offload import ALL_COLD, ON, chill, count
 from moonlib.pair import has_reply
@@ -108,13 +109,11 @@ def link(c, source=SOURCE, destination=DESTINATION, *options):
 
 def test_captured_changes_make_the_same_series(node, c):
     plain = node.client()
-    cursor, commands = plain.call("CDC.READ", "*", "$")[0], []
+    cursor = plain.call("CDC.READ", "*", "$")[0]
     Model(c, 5).run(c, 600, "plain")
     c.pipeline([("TS.ALTER", "k", "RETENTION", 500, "LABELS"), ("TS.DELETERULE", "k", "max"), ("RENAME", "sum", "total"), ("RENAME", "k", "j"),
                 ("TS.ADD", "j", 10**6, 1), ("SET", "end", 1)])
-    while commands[-1:] != [[b"SET", b"end", b"1"]]:
-        cursor, *events = plain.call("CDC.READ", "*", cursor, "FORMAT", "RESP")
-        commands += [event[3] for event in events]
+    commands = commands_since(plain, cursor, [b"SET", b"end", b"1"])
     digest = c.call("DEBUG", "DIGEST")
     assert not [reply for reply in c.pipeline([("FLUSHALL",), *commands]) if isinstance(reply, ReplyError)]
     assert c.call("DEBUG", "DIGEST") == digest
@@ -123,12 +122,10 @@ def test_captured_changes_make_the_same_series(node, c):
 @pytest.mark.parametrize("source, destination", [(SOURCE, THIRD), (THIRD, SOURCE)])
 def test_a_copy_by_captured_changes_does_not_compact_twice(node, c, source, destination):
     plain = node.client()
-    cursor, commands = plain.call("CDC.READ", "*", "$")[0], []
+    cursor = plain.call("CDC.READ", "*", "$")[0]
     link(c, source, destination)
     c.pipeline([*(("TS.ADD", source, time, 1) for time in (1, 11, 2)), ("SET", "end", 1)])
-    while commands[-1:] != [[b"SET", b"end", b"1"]]:
-        cursor, *events = plain.call("CDC.READ", "*", cursor, "FORMAT", "RESP")
-        commands += [event[3] for event in events]
+    commands = commands_since(plain, cursor, [b"SET", b"end", b"1"])
     c.pipeline([("FLUSHALL",), *commands])
     assert c.call("TS.RANGE", destination, "-", "+") == [[0, 2]]
 
