@@ -73,7 +73,7 @@ static void add_item(lua_State *l, luaL_Buffer *b, int at, const struct item *it
     int len = 0;
     switch (item->letter) {
     case 'c':
-        len = snprintf(out, sizeof out, item->text, (int)luaL_checknumber(l, at));
+        len = snprintf(out, sizeof out, item->text, (int)(uint8_t)luaL_checkinteger(l, at));
         if (strlen(out) < (size_t)len) len = (int)strlen(out);
         break;
     case 'd':
