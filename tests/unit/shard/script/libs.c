@@ -39,8 +39,9 @@ static const char checks[] =
     "return true\n";
 
 static struct script fuzzed;
-/* Its time is over when the clock is read first, which is after a fixed amount of work. */
-static struct run out_of_time = {.limit_ns = 1};
+/* Its time is over when the clock is read first, which is after a fixed amount of work. It runs in
+ * a workspace, because only there a late script is ended. */
+static struct run out_of_time = {.limit_ns = 1, .scope = {.data = (const uint8_t *)"w", .len = 1}};
 
 static int set_up(lua_State *l)
 {
