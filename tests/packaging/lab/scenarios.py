@@ -138,7 +138,8 @@ def restarts(lab, values):
         f"--from-file=ca.crt={lab.certificates.ca}")
     lab.install({**values, "metrics": {}})  # the lab has no Prometheus operator
     lab.moonctl("shell", input="".join(f"SET k{i} {i}\n" for i in range(20)))
-    for words in (("rollout", "restart", f"statefulset/{NAME}"), ("delete", "pods", "--all")):  # in turn, then all with new addresses
+    # The pods restart in turn, then all at once with new addresses. kubectl's own wait may miss that a pod of the same name is a new one.
+    for words in (("rollout", "restart", f"statefulset/{NAME}"), ("delete", "pods", "--all", "--wait=false")):
         before = set(lab.kubelet.members())
         run("kubectl", *words)
         until(lambda before=before: not before & set(lab.kubelet.members()), seconds=600, pause=0.1)
@@ -179,7 +180,8 @@ def outlasts_faults(lab):
     with Load(lab) as load:
         emptied = lab.primary()
         run("kubectl", "delete", "pvc", f"data-{emptied.name}", "--wait=false")
-        run("kubectl", "delete", "pod", emptied.name)
+        run("kubectl", "delete", "pod", emptied.name, "--wait=false")
+        until(lambda: not emptied.is_alive(), seconds=600, pause=0.1)
         lab.rolled_out()
         lab.assert_shape(3)
 
