@@ -85,13 +85,25 @@ static enum rc load_pem(SSL_CTX *ctx, pem_user *use, const char *what, const cha
     return ok ? RC_OK : fail_file(what, path, why_out, why_bytes);
 }
 
+/* OpenSSL decodes a certificate's extensions when it first needs them. This makes it do so before
+ * threads share the certificate. What is wrong with an extension is reported by the handshake. */
+static void decode_extensions(X509 *cert)
+{
+    if (cert == NULL) return;
+    (void)ERR_set_mark();
+    (void)X509_check_purpose(cert, -1, 0);
+    (void)ERR_pop_to_mark();
+}
+
 static bool use_chain(SSL_CTX *ctx, BIO *pem, const char *pass)
 {
     (void)pass;
     X509 *cert = PEM_read_bio_X509_AUX(pem, NULL, give_pass, NULL);
+    decode_extensions(cert);
     bool ok = cert != NULL && SSL_CTX_use_certificate(ctx, cert) == 1;
     X509_free(cert);
     while (ok && (cert = PEM_read_bio_X509(pem, NULL, give_pass, NULL)) != NULL) {
+        decode_extensions(cert);
         ok = SSL_CTX_add1_chain_cert(ctx, cert) == 1;
         X509_free(cert);
     }
@@ -119,6 +131,7 @@ static bool use_authorities(SSL_CTX *ctx, BIO *pem, const char *pass)
     bool ok = true, any = false;
     for (int i = 0; ok && i < sk_X509_INFO_num(all); i++) {
         const X509_INFO *one = sk_X509_INFO_value(all, i);
+        decode_extensions(one->x509);
         any |= one->x509 != NULL || one->crl != NULL;
         ok = (one->x509 == NULL || X509_STORE_add_cert(store, one->x509) == 1) &&
              (one->crl == NULL || X509_STORE_add_crl(store, one->crl) == 1);
