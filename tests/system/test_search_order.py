@@ -111,6 +111,31 @@ def test_a_search_in_the_multi_of_a_cluster(primaries):
         assert multi(c, ("DEL", "d{b}"), search) == [1, [0]]
 
 
+MANY = 10_000  # The fields of so many hits are loaded in three batches.
+ALL_IN_ORDER = ("FT.SEARCH", "i", "word", "SORTBY", "n", "RETURN", 1, "n", "LIMIT", 0, MANY)
+
+
+def reply_showing(keys):
+    """Returns the reply to ALL_IN_ORDER if the document of keys[i] has the number i."""
+    return [len(keys), *(part for i, key in enumerate(keys) for part in (key.encode(), [b"n", b"%d" % i]))]
+
+
+def test_a_search_in_multi_shows_all_of_many_hits_that_are_then_deleted(c):
+    keys = [f"d{i}" for i in range(MANY)]
+    replies = multi(c, *map(document, range(MANY)), ALL_IN_ORDER, ("DEL", *keys), ALL_IN_ORDER)
+    assert replies[-3:] == [reply_showing(keys), MANY, [0]]
+
+
+def test_a_search_shows_all_of_many_hits_on_two_primaries():
+    keys = ["d%d{%s}" % (i, "ba"[i % 2]) for i in range(MANY)]  # The first primary has {b}, and the second has {a}.
+    with start_cluster(2) as cluster, cluster.nodes[0].client() as first, cluster.nodes[1].client() as second:
+        first.call("FT.CREATE", "i", *SCHEMA)
+        for start, client in enumerate((first, second)):
+            assert set(client.pipeline([document(i, keys[i]) for i in range(start, MANY, 2)])) == {4}
+        assert second.call(*ALL_IN_ORDER) == reply_showing(keys)
+        assert multi(first, ALL_IN_ORDER) == [reply_showing(keys)]
+
+
 def test_a_search_in_a_txn_sees_its_own_writes_and_leaves_no_trace(node, c):
     c.pipeline([(*document(i), *(word for j in range(300 * (i == 1)) for word in (f"f{j}", "x" * 100))) for i in range(5)])
     queries = [query for query, _ in COUNTING if query[0] not in ("FT.INFO", "FT.HYBRID")] + [("FT.TAGVALS", "i", "status")]
