@@ -536,3 +536,10 @@ def test_effects_are_what_is_logged(tmp_path, shards):
     server.stop()
     with start_moon(shards=shards, appendonly="yes", folder=str(tmp_path)) as again, again.client() as c:
         assert kept == [[sorted(c.call("SMEMBERS", b)), c.call("GET", b + "t"), c.call("PEXPIRETIME", b + "t"), c.call("HGETALL", b + "h")] for b in bases]
+
+
+@pytest.mark.parametrize("number", ["2^32 + 3", "1e300", "-1e300", "0/0"])
+def test_a_number_that_fits_no_int_is_no_log_level_and_no_replication_flag(node, number):
+    with node.client() as c:
+        assert c.call_raw("EVAL", f"redis.log({number}, 'x')", 0).startswith(b"-ERR Invalid debug level")
+        assert c.call_raw("EVAL", f"redis.set_repl({number})", 0).startswith(b"-ERR Invalid replication flags")
