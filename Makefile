@@ -94,8 +94,8 @@ ARCH := $(if $(filter x86_64-%,$(shell $(CC) -dumpmachine)),-march=x86-64-v2,-ff
 # work tree compiled. gdb finds the sources when it is started at the root.
 # Lines are enough for stack traces and profiles; variables cost a quarter of the build (MODE=debug, or CFLAGS=-g).
 DEBUG := $(if $(filter debug,$(MODE)),-g,-g1) "-fdebug-prefix-map=$(CURDIR)=."
-CODE := -std=gnu17 -D_GNU_SOURCE $(DEBUG) -fno-omit-frame-pointer -fno-strict-aliasing -fno-common $(ARCH)
-CODE_release := -O2 $(LTO) -ffunction-sections -fdata-sections $(HARDEN)
+CODE := -pipe -std=gnu17 -D_GNU_SOURCE $(DEBUG) -fno-omit-frame-pointer -fno-strict-aliasing -fno-common $(ARCH)
+CODE_release := -O2 -ffunction-sections -fdata-sections $(HARDEN)
 CODE_debug := -Og -DMOON_TEST $(HARDEN)
 # Without what ASan sees, too, where it matters: these cost a third of the build.
 SAN_asan := -fsanitize=address,undefined -fno-sanitize=null,alignment,object-size,pointer-overflow -fno-sanitize-recover=all
@@ -179,21 +179,37 @@ help:
 
 # ---- compile
 
-# Link-time optimisation pays on the path of a request. Elsewhere it only makes every link longer, which no cache saves.
-# The three warnings appear only without it, and are guesses about paths that cannot be taken.
-NO_LTO := cli/% cluster/% raftlog/% engines/% tests/proc/% shard/rdb/% shard/link/% \
-    $(patsubst %,node/%/%,admin cluster config http persistence/import) node/migration/migrate_%
-NO_LTO_release := -fno-lto -Wno-null-dereference -Wno-maybe-uninitialized -Wno-format-truncation
-flags_of = $(if $(filter $(if $(LTO),$(NO_LTO),%),$(filter-out cluster/topology/route.c,$1)),$(NO_LTO_$(MODE)),$(PROFILE_$(PROFILE)))
+# A release spends the compiler's time where commands spend theirs, in three tiers.
+# hot: the path of a request, which is optimised as a whole when it is linked.
+HOT := $(patsubst %,shard/%/%,base db ds exec journal resp rt types) \
+    $(patsubst %,shard/cmd/%.c,string string_set hash list set zset keys) \
+    $(patsubst %,node/%/%,dispatch replication/group) $(patsubst %,node/%,conn% worker.c part.c commands.c) cluster/topology/route.c
+# cold: what operators and the control plane run. Everything else is warm.
+COLD := cli/% cluster/% raftlog/% tests/proc/% $(patsubst %,node/%/%,admin agent backup catalog config http sentinel)
+tier_of = $(if $(filter $(HOT),$1),hot,$(if $(filter $(COLD),$1),cold,warm))
+# These warnings appear only without link-time optimisation, and are guesses about paths that cannot be taken.
+NO_GUESSES := -Wno-null-dereference -Wno-maybe-uninitialized -Wno-format-truncation
+TIER_release_hot = $(or $(LTO),$(NO_GUESSES)) $(PROFILE_$(PROFILE))
+TIER_release_warm := $(NO_GUESSES)
+TIER_release_cold := -O1 $(NO_GUESSES)
 # `make tuned` compiles that path twice: to count what deploy/train makes it do, and by those counts. What did not run is
 # compiled as ever. The warnings of -O2 have been seen; those of a profile are guesses again.
 PROFILE_count := -fprofile-generate -w
 PROFILE_use := -fprofile-use -fprofile-partial-training -fprofile-correction -Wno-coverage-mismatch -w
 
-$(OUT)/%.o: %.c $(OUT)/.flags | $(OUT)/version.h
+# Reading the same system headers for each file is an eighth of a first build, so they are precompiled, once for each tier.
+# ccache cannot share what was compiled that way, and makes up for it.
+COMMON_HEADERS := math.h pthread.h stdatomic.h stdio.h stdlib.h string.h $(if $(findstring x86,$(ARCH)),emmintrin.h)
+PRECOMPILED := $(if $(CCACHE)$(filter-out release,$(MODE)),,$(patsubst %,$(OUT)/%.h.gch,hot warm cold))
+$(OUT)/%.h.gch: $(OUT)/.flags
+	@printf '#include <%s>\n' $(COMMON_HEADERS) >$(@:.gch=)
+	$(Q)$(COMPILE) $(TIER_$(MODE)_$*) -o $@ $(@:.gch=)
+
+$(OUT)/%.o: %.c $(OUT)/.flags | $(OUT)/version.h $(PRECOMPILED)
 	@mkdir -p $(@D)
 	$(if $(V),,@echo '  CC   $(OUT)/$*.o')
-	$(Q)$(CCACHE) $(COMPILE) $(call flags_of,$<) $(if $(WERROR),-Werror) -MMD -MP -c -o $@ $<
+	$(Q)$(CCACHE) $(COMPILE) $(TIER_$(MODE)_$(call tier_of,$<)) $(if $(PRECOMPILED),-include $(OUT)/$(call tier_of,$<).h) \
+	    $(if $(WERROR),-Werror) -MMD -MP -c -o $@ $<
 
 # -w: generated code is not ours to mend.
 $(OUT)/%.pb-c.c: %.proto $(OUT)/.flags

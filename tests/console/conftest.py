@@ -13,8 +13,7 @@ from moonlib import setups
 @pytest.fixture(name="browser", scope="session")
 def fixture_browser():
     path = os.environ.get("MOON_CHROMIUM") or shutil.which("chromium")
-    if not path:
-        (pytest.fail if setups.FULL else pytest.skip)("no chromium on PATH or in MOON_CHROMIUM: `sh deploy/setup deps full` installs it")
+    assert path, "no chromium on PATH or in MOON_CHROMIUM: `sh deploy/setup deps test` installs it"
     with sync_playwright() as playwright:
         yield playwright.chromium.launch(executable_path=path, args=["--disable-gpu", "--disable-quic", "--disable-software-rasterizer"])
 
