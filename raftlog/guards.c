@@ -1,6 +1,6 @@
-/* raftlog/guards.c: what keeps libraft 0.15 from its own defects. Each guard has a number (README.md),
- * a reason there, and a test in tests/sim/sim_raft_guards.c that fails without it. They work on what
- * goes in, on what comes out (io.c), and on the fields of struct raft between calls. */
+/* raftlog/guards.c: what keeps libraft from its own defects while it replicates. Each guard has a number, a reason in README.md, and
+ * a schedule in tests/sim/sim_raft_guards.c that fails without it. The guards change only the messages that go in and come out.
+ * Those for votes are in election.c. */
 #include "raftlog/raftlog_priv.h"
 
 #include "shard/base/assert.h"
@@ -9,307 +9,164 @@
 uint32_t rl_guards_off;
 #endif
 
-/* ---- libraft's log in memory: a ring */
+/* ---- a follower receives entries */
 
-static uint64_t log_count(const struct raft_log *l)
+static void skip_entries(struct wire_append *a, uint32_t count)
 {
-    return l->front <= l->back ? l->back - l->front : l->size - l->front + l->back;
+    if (count == 0) return;
+    a->prev_index += count;
+    a->prev_term = a->entries[count - 1].term;
+    a->entries += count;
+    a->count -= count;
 }
 
-uint64_t rl__last_index(const struct rl *rl)
+/* Applied entries are the leader's too, and libraft may no longer have them. Only what follows them matters. */
+static void skip_applied(struct rl *rl, struct wire_append *a)
 {
-    return rl->raft.log.offset + log_count(&rl->raft.log);
+    uint64_t applied = raft_last_applied(&rl->raft);
+    if (a->prev_index >= applied) return;
+    uint64_t known = applied - a->prev_index;
+    skip_entries(a, known < a->count ? (uint32_t)known : a->count);
+    a->prev_index = applied;
+    a->prev_term = rl__term_of(rl, applied);
 }
 
-const struct raft_entry *rl__entry(const struct rl *rl, uint64_t index)
+/* Returns the index at which this APPEND truncates the log, or UINT64_MAX. */
+static uint64_t first_conflict(const struct rl *rl, const struct wire_append *a)
 {
-    const struct raft_log *l = &rl->raft.log;
-    if (index <= l->offset || index > rl__last_index(rl)) return NULL;
-    return &l->entries[(l->front + (index - 1 - l->offset)) % l->size];
-}
-
-/* 0: not known. */
-uint64_t rl__term_of(const struct rl *rl, uint64_t index)
-{
-    const struct raft_entry *e = rl__entry(rl, index);
-    if (e != NULL) return e->term;
-    const struct raft_log *l = &rl->raft.log;
-    return index != 0 && index == l->snapshot.last_index ? l->snapshot.last_term : 0;
-}
-
-/* ---- members (guards 4, 5, 6) */
-
-static uint64_t members_entry_below(const struct rl *rl, uint64_t index)
-{
-    for (uint64_t i = index - 1; i > rl->raft.log.offset; i--)
-        if (rl__entry(rl, i)->type == RAFT_CHANGE) return i;
-    return 0;
-}
-
-static void decode_entry(const struct rl *rl, uint64_t index, struct rl_members *out)
-{
-    const struct raft_entry *e = rl__entry(rl, index);
-    bool good = members_decode(bytes_view(e->buf.base, e->buf.len), out);
-    assert(good); /* checked when it came in */
-}
-
-static void set_members(struct rl *rl, const struct rl_members *members)
-{
-    struct raft_configuration fresh;
-    int rv = members_to_raft(members, &fresh);
-    assert(rv == 0);
-    raft_configuration_close(&rl->raft.configuration);
-    rl->raft.configuration = fresh;
-}
-
-/* After the log was loaded: the last configuration in it may not be committed. Only what is applied, or
- * has a later one behind it, is known to be. */
-void rl__start_members(struct rl *rl)
-{
-    struct raft *r = &rl->raft;
-    rl->committed.index = r->configuration_index;
-    members_from_raft(&r->configuration, &rl->committed.list);
-    if (r->configuration_index <= r->last_applied) return;
-    uint64_t last = r->configuration_index;
-    uint64_t before = members_entry_below(rl, last);
-    if (before != 0) {
-        rl->committed.index = before;
-        decode_entry(rl, before, &rl->committed.list);
-    } else if (rl->load.has_snapshot) {
-        rl->committed.index = rl->load.snapshot.members_index;
-        bool good = members_decode(rl->load.snapshot.members, &rl->committed.list);
-        assert(good);
-    }
-    if (!guard_on(GUARD_START_MEMBERS)) return;
-    r->configuration_index = rl->committed.index;
-    r->configuration_uncommitted_index = last;
-}
-
-/* Keeps a copy of the committed members: libraft looks for them in a log that may have lost them. */
-void rl__note_members(struct rl *rl)
-{
-    struct raft *r = &rl->raft;
-    if (guard_on(GUARD_START_MEMBERS) && r->configuration_uncommitted_index != 0 &&
-        r->configuration_uncommitted_index <= r->last_applied)
-        r->configuration_uncommitted_index = 0; /* an install does not say so */
-    if (rl->committed.index == r->configuration_index) return;
-    rl->tell_changed = true;
-    rl->committed.index = r->configuration_index;
-    if (r->configuration_uncommitted_index == 0)
-        members_from_raft(&r->configuration, &rl->committed.list);
-    else if (rl__entry(rl, r->configuration_index) != NULL)
-        decode_entry(rl, r->configuration_index, &rl->committed.list);
-}
-
-/* The log will be cut at `index`: back to the members of what stays. */
-static void roll_back_members(struct rl *rl, uint64_t index)
-{
-    struct raft *r = &rl->raft;
-    if (!guard_on(GUARD_ROLLBACK)) return;
-    if (r->configuration_uncommitted_index < index) return;
-    uint64_t before = members_entry_below(rl, index);
-    struct rl_members members = rl->committed.list;
-    if (before > rl->committed.index) decode_entry(rl, before, &members);
-    set_members(rl, &members);
-    r->configuration_uncommitted_index = before > rl->committed.index ? before : 0;
-    rl->tell_changed = true;
-}
-
-/* ---- messages in */
-
-/* Whether our disk must first finish something. */
-bool rl__must_hold(const struct rl *rl, const struct wire_head *head)
-{
-    const struct raft *r = &rl->raft;
-    switch (head->type) {
-    case WIRE_APPEND_RESULT:
-        /* libraft counts stored entries of old terms as committed. With one of its own term on its
-         * disk a leader never gets there. */
-        return guard_on(GUARD_OLD_TERM) && r->state == RAFT_LEADER &&
-               head->term <= r->current_term && rl__term_of(rl, r->last_stored) != r->current_term;
-    case WIRE_APPEND:
-        return guard_on(GUARD_STALE_RESULT) && rl__disk_other_term(rl, head->term);
-    case WIRE_PIECE:
-        return rl__disk_appends(rl) || r->snapshot.put.data != NULL;
-    default:
-        return false;
-    }
-}
-
-static void drop_entries(struct raft_append_entries *a)
-{
-    if (a->n_entries > 0) raft_free(a->entries[0].batch);
-    raft_free(a->entries);
-    a->entries = NULL;
-    a->n_entries = 0;
-}
-
-/* Entries up to `floor` are applied here, so they are the leader's, too: only what is above them
- * matters. `floor` is the lowest whose term we know. */
-static void strip(struct rl *rl, struct raft_append_entries *a)
-{
-    const struct raft *r = &rl->raft;
-    uint64_t floor = r->log.offset;
-    if (floor == 0 || a->prev_log_index >= floor) return;
-    if (r->log.snapshot.last_index != floor) floor++;
-    uint64_t skip = floor - a->prev_log_index;
-    if (floor > r->last_applied || a->prev_log_index >= floor) return;
-    if (skip < a->n_entries) {
-        a->prev_log_term = a->entries[skip - 1].term;
-        memmove(a->entries, a->entries + skip, (a->n_entries - skip) * sizeof *a->entries);
-        a->n_entries -= (unsigned)skip;
-    } else {
-        drop_entries(a);
-        a->prev_log_term = rl__term_of(rl, floor);
-    }
-    a->prev_log_index = floor;
-}
-
-/* False: not to be delivered. */
-bool rl__admit_append(struct rl *rl, struct raft_message *m)
-{
-    struct raft_append_entries *a = &m->append_entries;
-    struct raft *r = &rl->raft;
-    uint64_t last = a->prev_log_index + a->n_entries;
-    if (guard_on(GUARD_TAIL)) {
-        rl->cap = last;
-        if (a->leader_commit > last) a->leader_commit = last;
-    }
-    if (a->term < r->current_term) return true;
-    if (guard_on(GUARD_OVERLAP)) strip(rl, a);
-    /* Its tail goes: undo the members in it before libraft tries to. */
-    uint64_t prev_term = rl__term_of(rl, a->prev_log_index);
-    if (a->prev_log_index != 0 && prev_term != a->prev_log_term) return true; /* refused */
-    for (uint32_t i = 0; i < a->n_entries; i++) {
-        uint64_t index = a->prev_log_index + 1 + i, term = rl__term_of(rl, index);
+    if (a->term < rl->term || rl__term_of(rl, a->prev_index) != a->prev_term) return UINT64_MAX;
+    for (uint32_t i = 0; i < a->count; i++) {
+        uint64_t index = a->prev_index + 1 + i, term = rl__term_of(rl, index);
         if (term == 0) break;
-        if (term == a->entries[i].term) continue;
-        if (index > r->commit_index) roll_back_members(rl, index);
-        break;
+        if (term != a->entries[i].term) return index;
     }
+    return UINT64_MAX;
+}
+
+/* Returns how many entries libraft gets in one call. It takes the index of the first for that of any configuration among them. */
+static uint32_t run_of(const struct wire_append *a)
+{
+    uint32_t count = a->count > 0;
+    while (count < a->count &&
+           !(guard_on(GUARD_CHANGE_FIRST) && a->entries[count].type == RECORD_CHANGE))
+        count++;
+    return count;
+}
+
+static void give_entries(struct rl *rl, const struct wire_append *a, uint32_t count, uint64_t cap)
+{
+    uint64_t last = a->prev_index + count;
+    struct raft_message m = {
+        .type = RAFT_APPEND_ENTRIES,
+        .server_id = a->from,
+        .append_entries = {.term = a->term,
+                           .prev_log_index = a->prev_index,
+                           .prev_log_term = a->prev_term,
+                           .leader_commit =
+                               guard_on(GUARD_TAIL) && a->commit > last ? last : a->commit,
+                           .entries = rl__entries_for_raft(a->entries, count),
+                           .n_entries = count}};
+    rl->cap = last < cap ? last : cap;
+    rl__give_message(rl, &m);
+    rl->cap = UINT64_MAX;
+}
+
+bool rl__receive_append(struct rl *rl, struct wire_append a)
+{
+    uint64_t last = a.prev_index + a.count;
+    if (guard_on(GUARD_STALE_RESULT) && rl__disk_other_term(rl, a.term)) return false;
+    if (guard_on(GUARD_OVERLAP) && a.term >= rl->term) skip_applied(rl, &a);
+    uint64_t conflict = first_conflict(rl, &a);
+    if (guard_on(GUARD_ROLLBACK) && conflict <= rl->members.index && conflict > rl->applied) {
+        if (rl__disk_calls_back(rl)) return false;
+        rl__disk_truncate(rl, conflict);
+        rl__raft_restart(rl);
+    }
+    do {
+        uint32_t count = run_of(&a);
+        give_entries(rl, &a, count, last);
+        skip_entries(&a, count);
+    } while (a.count > 0 && rl__term_of(rl, a.prev_index) == a.prev_term);
+    if (a.term == rl->term) rl__heard_leader(rl, a.from);
     return true;
 }
 
-/* A vote is given by what Raft knows, not by what our own copy of the members says: who was made a voter
- * may not have that entry yet, and without its vote nobody could send it. And a leader that was silent for
- * an election's time is none any more: libraft forgets it only when it stands for election itself, which
- * a member without a vote never does. Returns our role to be restored, or -1. */
-int rl__before_vote(struct rl *rl)
+/* A rejection skips all entries of the conflicting term: the leader lacks them, or finds them again from below. */
+static uint64_t back_track(const struct rl *rl, uint64_t rejected, uint64_t last)
 {
-    struct raft *r = &rl->raft;
-    if (!guard_on(GUARD_VOTE)) return -1;
-    if (r->state == RAFT_FOLLOWER && rl->now_ms - r->election_timer_start >= r->election_timeout)
-        r->follower_state.current_leader.id = 0;
-    for (uint32_t i = 0; i < r->configuration.n; i++) {
-        struct raft_server *own = &r->configuration.servers[i];
-        if (own->id != r->id || own->role == RAFT_VOTER) continue;
-        int role = own->role;
-        own->role = RAFT_VOTER;
-        return role;
-    }
-    return -1;
-}
-
-void rl__after_vote(struct rl *rl, int role)
-{
-    struct raft *r = &rl->raft;
-    for (uint32_t i = 0; role >= 0 && i < r->configuration.n; i++)
-        if (r->configuration.servers[i].id == r->id) r->configuration.servers[i].role = role;
-}
-
-/* ---- messages out (guard 11) */
-
-/* As many entries as fit; at least one. libraft takes all for sent: rl__after_call() mends that. */
-void rl__cut_append(struct rl *rl, const struct raft_message *in, struct raft_message *out)
-{
-    const struct raft_append_entries *a = &in->append_entries;
-    uint64_t bytes = 0;
-    uint32_t n = 0;
-    while (n < a->n_entries) {
-        bytes += a->entries[n].buf.len;
-        if (n > 0 && (bytes > RAFT_BATCH_BYTES_MAX || n == RAFT_BATCH_ENTRIES_MAX)) break;
-        n++;
-    }
-    if (n == a->n_entries) return;
-    out->append_entries.n_entries = n;
-    if (rl->cut_count == RAFT_MEMBERS_MAX) return;
-    rl->cut[rl->cut_count].to = in->server_id;
-    rl->cut[rl->cut_count++].next = a->prev_log_index + n + 1;
-}
-
-/* Of a refused append: not one index less, but everything of that term, which the leader cannot have
- * (it would have agreed) or finds again from below. */
-uint64_t rl__back_track(const struct rl *rl, uint64_t rejected, uint64_t last)
-{
-    uint64_t term = rl__term_of(rl, rejected);
-    if (term == 0 || rejected > last) return last;
-    uint64_t index = rejected;
-    while (index > rl->raft.commit_index + 1 && rl__term_of(rl, index - 1) == term)
+    uint64_t term = rl__term_of(rl, rejected), index = rejected;
+    if (term == 0) return last;
+    while (index > rl->applied + 1 && rl__term_of(rl, index - 1) == term)
         index--;
     return index - 1;
 }
 
-/* ---- after each call into libraft */
-
-static void repair_progress(struct rl *rl)
+void rl__amend_result(struct rl *rl, struct raft_append_entries_result *result)
 {
-    struct raft *r = &rl->raft;
-    for (uint32_t c = 0; c < rl->cut_count && r->state == RAFT_LEADER; c++) {
-        for (uint32_t i = 0; i < r->configuration.n; i++)
-            if (r->configuration.servers[i].id == rl->cut[c].to &&
-                r->leader_state.progress[i].next_index > rl->cut[c].next)
-                r->leader_state.progress[i].next_index = rl->cut[c].next;
+    if (result->rejected != 0)
+        result->last_log_index = back_track(rl, result->rejected, result->last_log_index);
+    else if (guard_on(GUARD_TAIL) && result->last_log_index > rl->cap)
+        result->last_log_index = rl->cap;
+}
+
+/* ---- a leader sends entries, and receives results */
+
+/* libraft takes all entries for sent. Its next message is then rejected, and it goes on from where the follower is. */
+void rl__amend_append(struct raft_append_entries *a)
+{
+    uint64_t bytes = 0;
+    for (uint32_t n = 0; guard_on(GUARD_SIZE) && n < a->n_entries; n++) {
+        bytes += a->entries[n].buf.len;
+        if (n > 0 && (bytes > RAFT_BATCH_BYTES_MAX || n == RAFT_BATCH_ENTRIES_MAX))
+            a->n_entries = n;
     }
-    rl->cut_count = 0;
 }
 
-/* A lone voter elects itself without a new term, and it sends entries before they are on its own disk.
- * After a crash it would write others under the same index and term. */
-static void lone_term(struct rl *rl)
+struct follower *rl__follower(struct rl *rl, uint64_t id)
 {
-    struct raft *r = &rl->raft;
-    bool leads = r->state == RAFT_LEADER, fresh = leads && !rl->was_leader;
-    rl->was_leader = leads;
-    if (!fresh || !guard_on(GUARD_LONE_TERM)) return;
-    for (uint32_t i = 0; i < r->configuration.n; i++)
-        if (r->configuration.servers[i].role == RAFT_VOTER &&
-            r->configuration.servers[i].id != r->id)
-            return;
-    r->current_term++;
-    r->voted_for = r->id;
-    (void)rl->io.set_term(&rl->io, r->current_term);
-    (void)rl->io.set_vote(&rl->io, r->id);
+    struct follower *vacant = NULL;
+    assert(rl__member(rl, id) != NULL);
+    for (struct follower *f = rl->followers; f < rl->followers + RAFT_MEMBERS_MAX; f++) {
+        if (f->id == id) return f;
+        if (rl__member(rl, f->id) == NULL) *(vacant = f) = (struct follower){0};
+    }
+    assert(vacant != NULL);
+    vacant->id = id;
+    return vacant;
 }
 
-void rl__after_call(struct rl *rl)
+bool rl__receive_result(struct rl *rl, struct raft_message *m)
 {
-    struct raft *r = &rl->raft;
-    rl->cap = 0;
-    repair_progress(rl);
-    lone_term(rl);
-    /* It would give the one that was to lead a second vote in a later term. */
-    if (guard_on(GUARD_TRANSFER_VOTE) && r->transfer != NULL && r->state != RAFT_LEADER)
-        r->transfer = NULL;
-    rl__note_members(rl);
+    struct raft_append_entries_result *r = &m->append_entries_result;
+    if (rl->state == RAFT_LEADER && r->term == rl->term && rl__member(rl, m->server_id) != NULL) {
+        /* libraft commits entries of old terms by counting their copies, unless its last stored entry is of its own term. */
+        if (guard_on(GUARD_OLD_TERM) && rl__term_of(rl, rl->stored) != rl->term) return false;
+        struct follower *f = rl__follower(rl, m->server_id);
+        if (r->rejected == 0 && r->last_log_index > f->stored)
+            f->stored =
+                r->last_log_index < rl__last_index(rl) ? r->last_log_index : rl__last_index(rl);
+        /* A late rejection must not send libraft back below what the follower has confirmed. */
+        if (guard_on(GUARD_LATE_REJECTION) && r->rejected != 0 && r->last_log_index < f->stored) {
+            r->last_log_index = f->stored;
+            if (r->rejected <= f->stored) r->rejected = 0;
+        }
+    }
+    rl__give_message(rl, m);
+    return true;
 }
 
-/* ---- changes of members (guard 14) */
-
-/* NULL: allowed. A majority of the new members must overlap one of the old, so the last change must be
- * surely committed, and known to every voter: one that does not know it refuses its vote. */
-const char *rl__change_refused(const struct rl *rl, const struct rl_change *change)
+/* A majority of the new members must overlap one of the old. So the last change must be surely committed, and should be known to
+ * every voter. */
+bool rl__may_change(struct rl *rl, const struct rl_change *change)
 {
-    const struct raft *r = &rl->raft;
-    if (r->configuration_uncommitted_index != 0 || r->leader_state.promotee_id != 0)
-        return "another change is in progress";
-    if (!guard_on(GUARD_CHANGE)) return NULL;
-    if (rl->lead_from == 0 || r->last_applied < rl->lead_from)
-        return "this leader has not committed anything yet";
-    if (change->some_failed)
-        return NULL; /* one that returns with an old list votes all the same: guard 17 */
-    for (uint32_t i = 0; i < r->configuration.n; i++)
-        if (r->configuration.servers[i].role == RAFT_VOTER &&
-            r->leader_state.progress[i].match_index < r->configuration_index)
-            return "a voter has not stored the last change";
-    return NULL;
+    if (!guard_on(GUARD_CHANGE)) return true;
+    if (rl->lead_from == 0 || rl->applied < rl__last_index(rl)) return false;
+    /* A failed voter that returns with an old list votes all the same: GUARD_NEW_VOTER. */
+    for (uint32_t i = 0; i < rl->members.list.count && !change->some_failed; i++) {
+        const struct rl_member *m = &rl->members.list.at[i];
+        if (m->role == RL_VOTER && m->id != rl->opts.id &&
+            rl__follower(rl, m->id)->stored < rl->members.index)
+            return false;
+    }
+    return true;
 }

@@ -12,13 +12,13 @@ static enum rl_role role_from(int role)
     return role == RAFT_STANDBY ? RL_STANDBY : RL_SPARE;
 }
 
-static int role_to(enum rl_role role)
+int members_role_to_raft(enum rl_role role)
 {
     if (role == RL_VOTER) return RAFT_VOTER;
     return role == RL_STANDBY ? RAFT_STANDBY : RAFT_SPARE;
 }
 
-/* Format of libraft 0.15: u8 1, u64 count, then each {u64 id, address, NUL, u8 role}, padded to 8. */
+/* libraft's format: u8 1, u64 count, then each {u64 id, address, NUL, u8 role}, padded to 8. */
 bool members_decode(struct bytes in, struct rl_members *out)
 {
     uint64_t count;
@@ -56,7 +56,7 @@ void members_encode(const struct rl_members *m, struct buf *out)
     for (uint32_t i = 0; i < m->count; i++) {
         buf_add(out, &m->at[i].id, sizeof m->at[i].id);
         buf_add(out, m->at[i].address, strlen(m->at[i].address) + 1);
-        buf_add_byte(out, (uint8_t)role_to(m->at[i].role));
+        buf_add_byte(out, (uint8_t)members_role_to_raft(m->at[i].role));
     }
     while ((out->len - start) % 8 != 0)
         buf_add_byte(out, 0);
@@ -79,7 +79,8 @@ int members_to_raft(const struct rl_members *m, struct raft_configuration *out)
 {
     raft_configuration_init(out);
     for (uint32_t i = 0; i < m->count; i++) {
-        int rv = raft_configuration_add(out, m->at[i].id, m->at[i].address, role_to(m->at[i].role));
+        int rv = raft_configuration_add(out, m->at[i].id, m->at[i].address,
+                                        members_role_to_raft(m->at[i].role));
         if (rv != 0) return rv;
     }
     return 0;

@@ -3,7 +3,7 @@
  *
  * Sans-I/O. In: rl_receive(), rl_tick() and completions of `io` (inside io_turn()). Out: opts.link and
  * operations of `io`. Time is what the caller says. All calls come from one thread, the one that turns
- * `io`; none of the callbacks runs inside rl_propose(), rl_barrier(), rl_change() or rl_transfer(), all
+ * `io`; none of the callbacks runs inside rl_propose(), rl_change() or rl_transfer(), all
  * may run inside the others and io_turn(). A callback may call rl_propose() and rl_status(), no others.
  *
  * Disk errors. The first failed operation stops the member for good: nothing is sent, applied or
@@ -141,8 +141,6 @@ struct rl_request {
  * `done` follows. The payload is copied. */
 MUST_CHECK enum rc rl_propose(struct rl *rl, struct rl_call *call, const struct rl_request *request,
                               struct bytes payload);
-/* Done when everything proposed before is applied here, and this member surely led until then. */
-MUST_CHECK enum rc rl_barrier(struct rl *rl, struct rl_call *call);
 
 enum rl_change_kind { RL_ADD, RL_ASSIGN, RL_REMOVE };
 struct rl_change {

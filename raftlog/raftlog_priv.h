@@ -1,4 +1,4 @@
-/* raftlog/raftlog_priv.h: the inside of a member. The only door to libraft's header.
+/* raftlog/raftlog_priv.h: the inside of a member.
  *
  * Order of things. Every call from outside enters libraft at most a few times and then runs rl__pump(),
  * which does what may not be done inside libraft: completes sends, starts proposals, hands out results,
@@ -6,31 +6,29 @@
 #ifndef MOON_RAFTLOG_RAFTLOG_PRIV_H
 #define MOON_RAFTLOG_RAFTLOG_PRIV_H
 
-#include <raft.h>
-
+#include "raftlog/libraft_priv.h"
 #include "raftlog/raftlog.h"
 #include "raftlog/session_priv.h"
 #include "raftlog/store_priv.h"
 #include "shard/base/rng.h"
 
+/* README.md gives the reason for each. */
 enum rl_guard {
-    GUARD_OLD_TERM = 1,       /* results wait until an entry of this term is on our disk */
-    GUARD_STALE_RESULT = 2,   /* what was written for another term is not answered */
-    GUARD_TAIL = 3,           /* answers and commits end with what was asked */
-    GUARD_START_MEMBERS = 4,  /* members read at a start are not committed */
-    GUARD_ROLLBACK = 5,       /* our own undoing of members */
-    GUARD_SAVE_MEMBERS = 6,   /* no snapshot while members are pending */
-    GUARD_BUSY = 7,           /* no election while the disk is behind */
-    GUARD_OVERLAP = 8,        /* no entries below our log */
-    GUARD_FAIL_STOP = 9,      /* the first disk error ends it */
-    GUARD_ONE_BATCH = 10,     /* one batch under way */
-    GUARD_SIZE = 11,          /* messages have a bound, back-tracking goes by terms */
-    GUARD_PRE_VOTE = 12,      /* refusals tell the term */
-    GUARD_TIMEOUT_NOW = 13,   /* its request is never touched */
-    GUARD_CHANGE = 14,        /* when members may change */
-    GUARD_TRANSFER_VOTE = 15, /* a transfer ends with the leadership */
-    GUARD_LONE_TERM = 16,     /* a lone voter begins a new term, too */
-    GUARD_VOTE = 17,          /* votes by what Raft knows, not by our copy of the members */
+    GUARD_OLD_TERM = 1,
+    GUARD_STALE_RESULT = 2,
+    GUARD_TAIL = 3,
+    GUARD_ROLLBACK = 4,
+    GUARD_CHANGE_FIRST = 5,
+    GUARD_SAVE_MEMBERS = 6,
+    GUARD_BUSY = 7,
+    GUARD_OVERLAP = 8,
+    GUARD_LATE_REJECTION = 9,
+    GUARD_SIZE = 10,
+    GUARD_PRE_VOTE = 11,
+    GUARD_CHANGE = 12,
+    GUARD_ONE_VOTE = 13,
+    GUARD_LONE_TERM = 14,
+    GUARD_NEW_VOTER = 15,
 };
 #ifdef MOON_TEST
 #define guard_on(g) ((rl_guards_off >> (g)&1u) == 0)
@@ -38,13 +36,27 @@ enum rl_guard {
 #define guard_on(g) true
 #endif
 
-/* A configuration as bytes and as a list. */
+/* A configuration, and the index of the entry that set it. */
 struct members_at {
     uint64_t index;
     struct rl_members list;
 };
 
-/* A message decoded for libraft, and what we keep of it. */
+struct log_copy {
+    struct store_entry *entries; /* They own their payloads. */
+    uint32_t count, cap;
+    uint64_t first; /* The index of entries[0]. */
+    uint64_t snapshot_index, snapshot_term;
+    struct members_at snapshot_members;
+};
+
+/* What a leader knows of another member in its present term. */
+struct follower {
+    uint64_t id, stored;
+    uint64_t announced; /* The commit index that it was last told. */
+};
+
+/* The fields that every message begins with. */
 struct wire_head {
     uint8_t type;
     uint64_t from, to, term;
@@ -57,6 +69,11 @@ enum message_type {
     WIRE_PIECE, /* of a snapshot */
     WIRE_TIMEOUT_NOW,
     WIRE_PIECE_ACK,
+};
+struct wire_append {
+    uint64_t from, term, prev_index, prev_term, commit;
+    const struct store_entry *entries; /* Their payloads are views into the message. */
+    uint32_t count;
 };
 struct wire_piece {
     uint64_t index, term, members_index; /* of the snapshot */
@@ -78,8 +95,8 @@ struct out_message {
     uint8_t data[];
 };
 
-enum disk_kind { DISK_APPEND, DISK_TRUNCATE, DISK_META, DISK_SNAPSHOT };
-/* An operation of the store on behalf of libraft. */
+enum disk_kind { DISK_APPEND, DISK_TRUNCATE, DISK_META, DISK_SNAPSHOT, DISK_INSTALL };
+/* An operation of the store. */
 struct disk_op {
     struct store_op op;
     struct rl *rl;
@@ -88,8 +105,8 @@ struct disk_op {
     uint64_t term;        /* ours when it was asked for */
     uint64_t last;        /* DISK_APPEND: its last index */
     uint64_t number;      /* DISK_META */
-    bool install;
-    void *request; /* libraft's */
+    uint64_t leader;      /* DISK_INSTALL: who sent it */
+    void *request;        /* libraft's, or NULL */
     uint32_t entry_count;
     struct buf members, data;
     struct store_entry entries[];
@@ -110,7 +127,7 @@ struct piece_out {
     uint64_t to;
     struct store_snapshot snapshot; /* views into body */
     struct buf body;
-    uint64_t offset, sent_ms, term;
+    uint64_t offset, sent_ms, moved_ms, term;
     bool active;
 };
 /* … and from the leader. */
@@ -128,104 +145,139 @@ struct rl {
     struct rl_opts opts;
     struct rng rng;
     uint64_t now_ms;
-    bool started, closing, failed, in_pump, tell_changed;
+    bool closing, failed, in_pump, tell_changed;
     char failure[STORE_WHY_MAX];
-    struct store_load load; /* until libraft has taken it */
 
     raft_io_tick_cb tick;
     raft_io_recv_cb recv;
     raft_io_close_cb close_cb;
 
+    /* The state of Raft, as libraft's calls have shown it. */
+    int state;
+    uint64_t term, vote;
+    struct log_copy log;
+    struct members_at members; /* The last in the log, committed or not. */
+    uint64_t stored, applied;
+
+    /* election.c */
+    uint64_t leader;          /* The one that this member follows, or 0. */
+    uint64_t leader_until_ms; /* Until then, other candidates get no vote. */
+    uint64_t stand_ms, ticked_ms;
+    uint64_t skew_ms;                       /* libraft's clock is this far ahead. */
+    const struct raft_request_vote *ballot; /* The request that libraft is answering. */
+
     /* io */
     uint64_t disk_ops_seen, disk_moved_ms; /* when the disk was last seen idle or further on */
-    uint64_t meta_number, meta_done;
-    uint64_t vote_term, vote;
+    uint64_t meta_number, meta_done, last_mark_ms;
     struct disk_op *disk_first, *disk_last;
     struct send_done *sent_first, *sent_last;
     struct snapshot_wanted *wanted;
     struct out_message *out_first, *out_last;
-    struct held *held_first, *held_last;
+    struct held *held;
     uint32_t held_count;
-    uint64_t cap; /* highest index that a result may name now; 0: none */
-    bool silent;  /* results that libraft sends now are dropped */
-    struct {
-        uint64_t to, next; /* member whose message was cut, and what it gets next */
-    } cut[RAFT_MEMBERS_MAX];
-    uint32_t cut_count;
-    uint64_t announced
-        [RAFT_MEMBERS_MAX]; /* commit index, by the place of a member in the configuration */
+    uint64_t cap;    /* The highest index that a result may name now. */
+    bool silent;     /* Results that libraft sends now are dropped. */
+    bool installing; /* A leader's snapshot is on its way to the disk. */
     struct piece_out piece_out[RAFT_MEMBERS_MAX];
     struct piece_in piece_in;
 
-    /* members */
-    struct members_at committed; /* the last known to be committed */
-    uint64_t last_mark_ms;
-
     /* leading */
-    bool was_leader;
-    uint64_t seen_term;
-    unsigned seen_state;
-    uint64_t seen_leader;
-    uint64_t lead_from; /* index of the barrier of this term; 0: to be sent */
+    uint64_t lead_term; /* The term that this member leads, or 0. */
+    uint64_t lead_from; /* The index of that term's barrier; 0: it is still to be sent. */
     uint64_t flight_last;
-    struct rl_call *queue_first, *queue_last; /* proposals and barriers (entry NULL) not sent */
+    struct follower followers[RAFT_MEMBERS_MAX];
+    struct rl_call *queue_first, *queue_last; /* Proposals that have not been sent. */
     uint32_t queue_count;
     struct rl_call *flight_first, *flight_last_call;
     struct rl_call *done_first, *done_last;
-    struct rl_call *change_call;
-    struct raft_change change;
-    struct rl_call *transfer_call;
-    struct raft_transfer transfer;
+    struct rl_call *change_call, *transfer_call;
+    uint64_t change_after; /* The entry of the change will have a higher index. */
+    uint64_t change_of;    /* The member that it concerns. */
     uint64_t transfer_to, transfer_until_ms;
+    /* libraft's requests have no callbacks, because 0.22 runs those only from its own event loop. */
+    struct raft_barrier barrier;
+    struct raft_apply batch[RAFT_BATCH_ENTRIES_MAX / LIBRAFT_ENTRIES_PER_CALL];
+    struct raft_change change;
+    struct raft_transfer transfer;
+
+    /* What the caller was last told. */
+    int seen_state;
+    uint64_t seen_leader;
+    bool seen_pending;
 
     /* applying (apply.c) */
     struct sessions sessions;
     uint64_t bytes_since_snapshot;
-    uint64_t disk_install_index; /* snapshot that is being restored now */
     uint64_t snapshots_taken, snapshots_installed, held_total, dropped;
 };
 
 /* ---- core.c */
 void rl__pump(struct rl *rl);
 void rl__stop(struct rl *rl, const char *why);
-void rl__call_done(struct rl *rl, struct rl_call *call);
-void rl__applied(struct rl *rl, uint64_t index, enum rl_outcome outcome, uint32_t code);
-void rl__disk_changed(struct store *s);
-uint64_t rl__term_of(const struct rl *rl, uint64_t index);
-const struct raft_entry *rl__entry(const struct rl *rl, uint64_t index);
+void rl__proposal_applied(struct rl *rl, const struct rl_result *result); /* at rl->applied */
+
+/* ---- receive.c */
+bool rl__deliver_held(struct rl *rl); /* False: none of them can go on. */
+
+/* ---- log.c */
 uint64_t rl__last_index(const struct rl *rl);
-bool rl__is_member(const struct rl *rl, uint64_t id);
+const struct store_entry *rl__entry(const struct rl *rl, uint64_t index); /* NULL: not there */
+uint64_t rl__term_of(const struct rl *rl, uint64_t index);                /* 0: not known */
+void rl__members_at(const struct rl *rl, uint64_t index, struct members_at *out);
+const struct rl_member *rl__member(const struct rl *rl, uint64_t id); /* NULL: it is none */
 const char *rl__address_of(const struct rl *rl, uint64_t id);
+void rl__log_add(struct rl *rl, struct store_entry entry); /* copies it */
+void rl__log_truncate(struct rl *rl, uint64_t index);
+/* These two return false if the snapshot's members cannot be read. */
+bool rl__log_note_snapshot(struct rl *rl, const struct store_snapshot *s, uint64_t keep_from);
+bool rl__log_reset(struct rl *rl, const struct store_snapshot *s, uint64_t first);
+void rl__log_free(struct rl *rl);
+
+/* ---- libraft.c */
+void rl__raft_start(struct rl *rl);
+void rl__raft_close(struct rl *rl);
+void rl__raft_restart(struct rl *rl); /* No disk operation of libraft's may be in flight. */
+void rl__after_call(struct rl *rl); /* It must follow each call that may change libraft's state. */
+void rl__give_message(struct rl *rl, struct raft_message *m);
+bool rl__is_transferring(struct rl *rl);
+struct raft_entry *rl__entries_for_raft(const struct store_entry *entries, uint32_t count);
+struct raft_snapshot *rl__snapshot_for_raft(const struct rl *rl); /* It has no data. */
 
 /* ---- io.c */
 void rl__io_init(struct rl *rl);
-void rl__io_finish(struct rl *rl); /* sends completed, snapshots handed out */
-bool rl__io_pending(const struct rl *rl);
+bool rl__io_finish(struct rl *rl); /* Runs the callbacks of sends. False: there were none. */
 void rl__io_cancel(struct rl *rl);
-#ifdef MOON_TEST
-void rl__io_fail(struct rl *rl);
-#endif
+void rl__set_vote(struct rl *rl, uint64_t term, uint64_t vote);
+void rl__disk_truncate(struct rl *rl, uint64_t index);
+void rl__disk_install(struct rl *rl, const struct store_snapshot *s, uint64_t leader);
+bool rl__disk_appends(const struct rl *rl);
+bool rl__disk_other_term(const struct rl *rl, uint64_t term); /* It appends for another term. */
+bool rl__disk_calls_back(const struct rl *rl);                /* libraft waits for it. */
+void rl__send(struct rl *rl, const struct raft_message *m);
+void rl__queue_message(struct rl *rl, uint64_t to, struct bytes message);
 void rl__send_ready(struct rl *rl);
-bool rl__disk_appends(const struct rl *rl); /* appends or an install are under way */
-bool rl__disk_other_term(const struct rl *rl, uint64_t term);
-void rl__queue_message(struct rl *rl, uint64_t to, const char *address, struct bytes message);
 
-/* ---- guards.c: what is done to a message before libraft sees it, and after each call */
-bool rl__must_hold(const struct rl *rl, const struct wire_head *head);
-bool rl__admit_append(struct rl *rl, struct raft_message *m);
-int rl__before_vote(struct rl *rl);
-void rl__after_vote(struct rl *rl, int role);
-void rl__cut_append(struct rl *rl, const struct raft_message *in, struct raft_message *out);
-uint64_t rl__back_track(const struct rl *rl, uint64_t rejected, uint64_t last);
-void rl__after_call(struct rl *rl);
-void rl__note_members(struct rl *rl);
-void rl__start_members(struct rl *rl);
-const char *rl__change_refused(const struct rl *rl, const struct rl_change *change);
+/* ---- election.c */
+void rl__election_tick(struct rl *rl);
+void rl__reset_timer(struct rl *rl);
+void rl__heard_leader(struct rl *rl, uint64_t id);
+void rl__lone_term(struct rl *rl);
+void rl__receive_vote(struct rl *rl, struct raft_message *m);
+void rl__amend_vote(struct rl *rl, struct raft_request_vote_result *result);
+
+/* ---- guards.c. The first two return false if the message must wait for the disk. */
+bool rl__receive_append(struct rl *rl, struct wire_append a);
+bool rl__receive_result(struct rl *rl, struct raft_message *m);
+void rl__amend_append(struct raft_append_entries *a);
+void rl__amend_result(struct rl *rl, struct raft_append_entries_result *result);
+struct follower *rl__follower(struct rl *rl, uint64_t id); /* It must be a member. */
+bool rl__may_change(struct rl *rl, const struct rl_change *change);
 
 /* ---- members.c: libraft's coding of configurations, decoded with care */
 bool members_decode(struct bytes in, struct rl_members *out);
 void members_encode(const struct rl_members *m, struct buf *out); /* appends */
 void members_from_raft(const struct raft_configuration *c, struct rl_members *out);
+int members_role_to_raft(enum rl_role role);
 int members_to_raft(const struct rl_members *m, struct raft_configuration *out);
 
 /* ---- wire.c */
@@ -235,13 +287,17 @@ void wire_put_piece(struct buf *out, const struct rl *rl, uint64_t to, uint64_t 
 void wire_put_ack(struct buf *out, const struct rl *rl, uint64_t to, uint64_t index,
                   uint64_t offset);
 MUST_CHECK bool wire_head_get(const struct rl *rl, struct bytes message, struct wire_head *out);
-/* Everything but pieces and acks. Entries are libraft's kind: one array, one batch. */
+/* `room` holds RAFT_BATCH_ENTRIES_MAX entries. */
+MUST_CHECK bool wire_get_append(struct bytes message, struct store_entry *room,
+                                struct wire_append *out);
+/* Reads the results, requests for votes, and TIMEOUT_NOW. */
 MUST_CHECK bool wire_get(struct bytes message, struct raft_message *out);
 MUST_CHECK bool wire_get_piece(struct bytes message, struct wire_piece *out);
 MUST_CHECK bool wire_get_ack(struct bytes message, uint64_t *index_out, uint64_t *offset_out);
 
 /* ---- transfer.c: snapshots between members, in pieces */
-void rl__pieces_send(struct rl *rl, const struct raft_message *m);
+void rl__pieces_send(struct rl *rl, uint64_t to);
+void rl__installed(struct rl *rl, const struct disk_op *d);
 void rl__pieces_tick(struct rl *rl);
 void rl__pieces_receive(struct rl *rl, const struct wire_head *head, struct bytes message);
 void rl__pieces_ack(struct rl *rl, const struct wire_head *head, struct bytes message);
@@ -249,6 +305,8 @@ void rl__pieces_free(struct rl *rl);
 
 /* ---- apply.c */
 void rl__fsm_init(struct rl *rl);
+void rl__machine_save(struct rl *rl, struct buf *out);
+MUST_CHECK bool rl__machine_restore(struct rl *rl, const struct store_snapshot *s);
 void *rl__envelope(const struct rl_request *r, struct bytes payload, size_t *bytes_out);
 
 /* ---- heap.c */

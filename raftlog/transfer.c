@@ -1,11 +1,11 @@
-/* raftlog/transfer.c: snapshots between members. libraft sends one as a single message; here it goes in
- * pieces that fit a control frame, one at a time, each acknowledged, repeated after a while. When all of
- * it has arrived libraft gets its single message. libraft's own repetition starts it anew. */
+/* raftlog/transfer.c: snapshots between members. libraft only says who needs one. It is sent in pieces that fit a control frame,
+ * one at a time, each acknowledged or repeated. The receiver installs it by itself, and restarts libraft on the new log. */
 #include "raftlog/raftlog_priv.h"
 
 #include "shard/base/assert.h"
 
 #define REPEAT_MS 200u
+#define STALLED_MS 1000u /* The receiver may have restarted, so a transfer may begin anew. */
 
 static struct piece_out *find_out(struct rl *rl, uint64_t to)
 {
@@ -36,36 +36,36 @@ static void send_piece(struct rl *rl, struct piece_out *p)
     struct buf out;
     buf_init(&out, MEM_RAFT);
     wire_put_piece(&out, rl, p->to, p->term, &piece);
-    rl__queue_message(rl, p->to, rl__address_of(rl, p->to), buf_bytes(&out));
+    rl__queue_message(rl, p->to, buf_bytes(&out));
     buf_free(&out);
     p->sent_ms = rl->now_ms;
 }
 
-void rl__pieces_send(struct rl *rl, const struct raft_message *m)
+void rl__pieces_send(struct rl *rl, uint64_t to)
 {
-    const struct raft_install_snapshot *s = &m->install_snapshot;
-    struct piece_out *p = find_out(rl, m->server_id);
-    if (p == NULL) {
-        for (uint32_t i = 0; i < RAFT_MEMBERS_MAX && p == NULL; i++)
-            if (!rl->piece_out[i].active) p = &rl->piece_out[i];
-    }
+    struct piece_out *p = find_out(rl, to);
+    if (p != NULL && p->term == rl->term && rl->now_ms - p->moved_ms < STALLED_MS) return;
+    for (uint32_t i = 0; i < RAFT_MEMBERS_MAX && p == NULL; i++)
+        if (!rl->piece_out[i].active) p = &rl->piece_out[i];
     assert(p != NULL); /* as many as members */
     stop_out(p);
-    struct raft_buffer members;
-    int rv = raft_configuration_encode(&s->conf, &members);
-    assert(rv == 0);
-    buf_init(&p->body, MEM_RAFT);
-    buf_add(&p->body, members.base, members.len);
-    buf_add(&p->body, s->data.base, s->data.len);
-    p->to = m->server_id;
-    p->term = s->term;
-    p->active = true;
-    p->snapshot = (struct store_snapshot){.index = s->last_index,
-                                          .term = s->last_term,
-                                          .members_index = s->conf_index,
-                                          .members = bytes_view(p->body.data, members.len)};
-    raft_free(members.base);
-    send_piece(rl, p);
+    struct buf file = {.tag = MEM_RAFT};
+    struct store_snapshot s;
+    if (store_read_snapshot(&rl->store, &file, &s) == RC_OK) {
+        *p = (struct piece_out){.to = to,
+                                .body.tag = MEM_RAFT,
+                                .moved_ms = rl->now_ms,
+                                .term = rl->term,
+                                .active = true};
+        buf_add_bytes(&p->body, s.members);
+        buf_add_bytes(&p->body, s.data);
+        p->snapshot = (struct store_snapshot){.index = s.index,
+                                              .term = s.term,
+                                              .members_index = s.members_index,
+                                              .members = bytes_view(p->body.data, s.members.len)};
+        send_piece(rl, p);
+    }
+    buf_free(&file);
 }
 
 void rl__pieces_tick(struct rl *rl)
@@ -73,8 +73,7 @@ void rl__pieces_tick(struct rl *rl)
     for (uint32_t i = 0; i < RAFT_MEMBERS_MAX; i++) {
         struct piece_out *p = &rl->piece_out[i];
         if (!p->active) continue;
-        bool leads = rl->raft.state == RAFT_LEADER && rl->raft.current_term == p->term;
-        if (!leads || !rl__is_member(rl, p->to)) {
+        if (rl->lead_term != p->term || rl__member(rl, p->to) == NULL) {
             stop_out(p);
             continue;
         }
@@ -89,35 +88,55 @@ void rl__pieces_ack(struct rl *rl, const struct wire_head *head, struct bytes me
     if (p == NULL || !wire_get_ack(message, &index, &offset)) return;
     if (index != p->snapshot.index || offset <= p->offset || offset > p->body.len) return;
     p->offset = offset;
+    p->moved_ms = rl->now_ms;
     if (offset == p->body.len)
         stop_out(p);
     else
         send_piece(rl, p);
 }
 
+/* libraft gets a heartbeat that follows the snapshot's last entry. It takes the leader's term, and confirms the entry if it has it. */
+static bool give_heartbeat(struct rl *rl, uint64_t leader, uint64_t term,
+                           const struct store_snapshot *s)
+{
+    return rl__receive_append(
+        rl, (struct wire_append){
+                .from = leader, .term = term, .prev_index = s->index, .prev_term = s->term});
+}
+
+void rl__installed(struct rl *rl, const struct disk_op *d)
+{
+    const struct store_snapshot *s = &d->op.snapshot;
+    rl->installing = false;
+    rl->snapshots_installed++;
+    if (!rl__machine_restore(rl, s) || !rl__log_reset(rl, s, s->index + 1)) {
+        rl__stop(rl, "the snapshot from the leader cannot be read");
+        return;
+    }
+    rl__raft_restart(rl);
+    (void)give_heartbeat(rl, d->leader, d->term, s);
+}
+
+/* If nothing is installed and nothing is confirmed, the leader sends the snapshot again. */
 static void deliver(struct rl *rl, const struct wire_head *head, const struct wire_piece *p)
 {
-    struct piece_in *in = &rl->piece_in;
+    const struct buf *body = &rl->piece_in.body;
+    const struct store_snapshot s = {
+        .index = p->index,
+        .term = p->term,
+        .members_index = p->members_index,
+        .members = bytes_view(body->data, p->members_bytes),
+        .data = bytes_view(body->data + p->members_bytes, body->len - p->members_bytes)};
     struct rl_members members;
-    if (!members_decode(bytes_view(in->body.data, p->members_bytes), &members)) {
+    if (!members_decode(s.members, &members)) {
         rl->dropped++;
         return;
     }
-    struct raft_message m = {.type = RAFT_IO_INSTALL_SNAPSHOT, .server_id = head->from};
-    struct raft_install_snapshot *s = &m.install_snapshot;
-    m.server_address = rl__address_of(rl, head->from);
-    s->term = head->term;
-    s->last_index = p->index;
-    s->last_term = p->term;
-    s->conf_index = p->members_index;
-    int rv = members_to_raft(&members, &s->conf);
-    assert(rv == 0);
-    s->data.len = in->body.len - p->members_bytes;
-    s->data.base = raft_malloc(s->data.len + 1);
-    memcpy(s->data.base, in->body.data + p->members_bytes, s->data.len);
-    rl->cap = p->index;
-    rl->recv(&rl->io, &m);
-    rl->cap = 0;
+    bool is_new = s.index > rl->applied && rl__term_of(rl, s.index) != s.term;
+    rl->silent = is_new;
+    bool is_heard = give_heartbeat(rl, head->from, head->term, &s);
+    rl->silent = false;
+    if (is_new && is_heard) rl__disk_install(rl, &s, head->from);
 }
 
 void rl__pieces_receive(struct rl *rl, const struct wire_head *head, struct bytes message)
@@ -128,7 +147,7 @@ void rl__pieces_receive(struct rl *rl, const struct wire_head *head, struct byte
         rl->dropped++;
         return;
     }
-    if (head->term < rl->raft.current_term) return; /* of a leader that is none any more */
+    if (head->term < rl->term) return; /* of a leader that is none any more */
     bool same = in->from == head->from && in->index == p.index && in->term == p.term &&
                 in->total == p.total;
     if (p.offset == 0 && (!same || in->whole)) {
@@ -145,7 +164,7 @@ void rl__pieces_receive(struct rl *rl, const struct wire_head *head, struct byte
     struct buf out;
     buf_init(&out, MEM_RAFT);
     wire_put_ack(&out, rl, head->from, p.index, whole ? in->total : in->body.len);
-    rl__queue_message(rl, head->from, rl__address_of(rl, head->from), buf_bytes(&out));
+    rl__queue_message(rl, head->from, buf_bytes(&out));
     buf_free(&out);
     if (!fresh || !whole) return;
     in->whole = true;

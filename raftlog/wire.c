@@ -17,11 +17,9 @@
 
 #define WIRE_VERSION 1u
 #define HEAD_BYTES 32u
-#define ENTRY_HEAD_BYTES 13u
 #define FLAG_DISRUPT 1u
 #define FLAG_PRE_VOTE 2u
 #define FLAG_GRANTED 4u
-#define FLAG_PRE_VOTE_UNKNOWN 8u
 
 /* ---- writing */
 
@@ -75,34 +73,34 @@ void wire_put(struct buf *out, const struct rl *rl, const struct raft_message *m
 {
     uint64_t to = m->server_id;
     switch (m->type) {
-    case RAFT_IO_APPEND_ENTRIES:
+    case RAFT_APPEND_ENTRIES:
         put_head(out, rl, WIRE_APPEND, to, m->append_entries.term);
         put_append(out, &m->append_entries);
         return;
-    case RAFT_IO_APPEND_ENTRIES_RESULT:
+    case RAFT_APPEND_ENTRIES_RESULT:
         put_head(out, rl, WIRE_APPEND_RESULT, to, m->append_entries_result.term);
         put64(out, m->append_entries_result.rejected);
         put64(out, m->append_entries_result.last_log_index);
         return;
-    case RAFT_IO_REQUEST_VOTE:
+    case RAFT_REQUEST_VOTE:
         put_head(out, rl, WIRE_VOTE, to, m->request_vote.term);
         put64(out, m->request_vote.last_log_index);
         put64(out, m->request_vote.last_log_term);
         put8(out, (uint8_t)((m->request_vote.disrupt_leader ? FLAG_DISRUPT : 0) |
                             (m->request_vote.pre_vote ? FLAG_PRE_VOTE : 0)));
         return;
-    case RAFT_IO_REQUEST_VOTE_RESULT: {
-        uint32_t pre = m->request_vote_result.pre_vote == raft_tribool_true ? FLAG_PRE_VOTE : 0;
-        if (m->request_vote_result.pre_vote == raft_tribool_unknown) pre = FLAG_PRE_VOTE_UNKNOWN;
+    case RAFT_REQUEST_VOTE_RESULT: {
+        uint32_t pre = m->request_vote_result.pre_vote == LIBRAFT_PRE_VOTE ? FLAG_PRE_VOTE : 0;
         put_head(out, rl, WIRE_VOTE_RESULT, to, m->request_vote_result.term);
         put8(out, (uint8_t)((m->request_vote_result.vote_granted ? FLAG_GRANTED : 0) | pre));
         return;
     }
-    case RAFT_IO_TIMEOUT_NOW:
+    case RAFT_TIMEOUT_NOW:
         put_head(out, rl, WIRE_TIMEOUT_NOW, to, m->timeout_now.term);
         put64(out, m->timeout_now.last_log_index);
         put64(out, m->timeout_now.last_log_term);
         return;
+    case RAFT_INSTALL_SNAPSHOT:
     default:
         assert(false && "snapshots go in pieces");
     }
@@ -124,7 +122,7 @@ void wire_put_piece(struct buf *out, const struct rl *rl, uint64_t to, uint64_t 
 void wire_put_ack(struct buf *out, const struct rl *rl, uint64_t to, uint64_t index,
                   uint64_t offset)
 {
-    put_head(out, rl, WIRE_PIECE_ACK, to, rl->raft.current_term);
+    put_head(out, rl, WIRE_PIECE_ACK, to, rl->term);
     put64(out, index);
     put64(out, offset);
 }
@@ -211,58 +209,40 @@ uint64_t rl_message_from(struct bytes message)
     return r.good ? head.from : 0;
 }
 
-static bool entries_sane(const struct raft_entry *e, uint32_t count)
+static bool entry_is_sane(const struct store_entry *e)
 {
     struct rl_members members;
-    for (uint32_t i = 0; i < count; i++) {
-        if (e[i].term == 0 || e[i].type < RAFT_COMMAND || e[i].type > RAFT_CHANGE) return false;
-        if (e[i].type == RAFT_CHANGE &&
-            !members_decode(bytes_view(e[i].buf.base, e[i].buf.len), &members))
-            return false;
-    }
-    return true;
+    return e->term != 0 && e->type >= RECORD_COMMAND && e->type <= RECORD_CHANGE &&
+           (e->type != RECORD_CHANGE || members_decode(e->payload, &members));
 }
 
-static bool get_entries(struct reader *r, struct raft_append_entries *a)
+bool wire_get_append(struct bytes message, struct store_entry *room, struct wire_append *out)
 {
-    uint64_t need = (uint64_t)a->n_entries * ENTRY_HEAD_BYTES, payload = 0;
-    if (need > r->in.len) return false;
-    struct reader heads = {.in = bytes_view(r->in.data, need), .good = true};
-    a->entries = raft_calloc(a->n_entries, sizeof *a->entries);
-    for (uint32_t i = 0; i < a->n_entries; i++) {
-        a->entries[i].term = take64(&heads);
-        a->entries[i].type = take8(&heads);
-        a->entries[i].buf.len = take32(&heads);
-        payload += a->entries[i].buf.len;
+    struct reader r = {.in = message, .good = true};
+    uint8_t version;
+    uint32_t tag;
+    struct wire_head h = head_of(&r, &version, &tag);
+    *out = (struct wire_append){.from = h.from, .term = h.term, .entries = room};
+    out->prev_index = take64(&r);
+    out->prev_term = take64(&r);
+    out->commit = take64(&r);
+    out->count = take32(&r);
+    if ((out->prev_index == 0) != (out->prev_term == 0) || out->prev_index >= UINT64_MAX / 2 ||
+        out->count > RAFT_BATCH_ENTRIES_MAX)
+        return false;
+    for (uint32_t i = 0; i < out->count; i++) {
+        room[i].term = take64(&r);
+        room[i].type = take8(&r);
+        room[i].payload.len = take32(&r);
     }
-    if (payload != r->in.len - need) return false;
-    uint8_t *batch = raft_malloc(payload + 1); /* never nothing: libraft frees by it */
-    if (payload > 0) memcpy(batch, r->in.data + need, payload);
-    for (uint64_t i = 0, at = 0; i < a->n_entries; i++) {
-        a->entries[i].batch = batch;
-        a->entries[i].buf.base = batch + at;
-        at += a->entries[i].buf.len;
+    for (uint32_t i = 0; i < out->count; i++) {
+        size_t n = room[i].payload.len;
+        if (!r.good || r.in.len < n) return false;
+        room[i].payload = bytes_view(r.in.data, n);
+        r.in = bytes_view(r.in.data + n, r.in.len - n);
+        if (!entry_is_sane(&room[i])) return false;
     }
-    r->in.len = 0;
-    return entries_sane(a->entries, a->n_entries);
-}
-
-static bool get_append(struct reader *r, struct raft_append_entries *a, uint64_t term)
-{
-    *a = (struct raft_append_entries){.term = term};
-    a->prev_log_index = take64(r);
-    a->prev_log_term = take64(r);
-    a->leader_commit = take64(r);
-    a->n_entries = take32(r);
-    bool sane = r->good && (a->prev_log_index == 0) == (a->prev_log_term == 0) &&
-                a->prev_log_index < UINT64_MAX / 2;
-    if (!sane) return false;
-    if (a->n_entries == 0) return at_end(r);
-    if (get_entries(r, a)) return true;
-    if (a->entries != NULL) raft_free(a->entries[0].batch);
-    raft_free(a->entries);
-    a->entries = NULL;
-    return false;
+    return at_end(&r);
 }
 
 bool wire_get(struct bytes message, struct raft_message *out)
@@ -275,17 +255,14 @@ bool wire_get(struct bytes message, struct raft_message *out)
     struct reader r = body_of(message);
     *out = (struct raft_message){.server_id = h.from};
     switch (h.type) {
-    case WIRE_APPEND:
-        out->type = RAFT_IO_APPEND_ENTRIES;
-        return get_append(&r, &out->append_entries, h.term);
     case WIRE_APPEND_RESULT:
-        out->type = RAFT_IO_APPEND_ENTRIES_RESULT;
+        out->type = RAFT_APPEND_ENTRIES_RESULT;
         out->append_entries_result.term = h.term;
         out->append_entries_result.rejected = take64(&r);
         out->append_entries_result.last_log_index = take64(&r);
         return at_end(&r);
     case WIRE_VOTE:
-        out->type = RAFT_IO_REQUEST_VOTE;
+        out->type = RAFT_REQUEST_VOTE;
         out->request_vote.term = h.term;
         out->request_vote.candidate_id = h.from;
         out->request_vote.last_log_index = take64(&r);
@@ -295,17 +272,14 @@ bool wire_get(struct bytes message, struct raft_message *out)
         out->request_vote.pre_vote = flags & FLAG_PRE_VOTE;
         return at_end(&r) && h.term > 0;
     case WIRE_VOTE_RESULT:
-        out->type = RAFT_IO_REQUEST_VOTE_RESULT;
-        out->request_vote_result.term = h.term;
+        out->type = RAFT_REQUEST_VOTE_RESULT;
         flags = take8(&r);
-        out->request_vote_result.vote_granted = flags & FLAG_GRANTED;
-        out->request_vote_result.pre_vote =
-            flags & FLAG_PRE_VOTE_UNKNOWN
-                ? raft_tribool_unknown
-                : (flags & FLAG_PRE_VOTE ? raft_tribool_true : raft_tribool_false);
+        out->request_vote_result = (struct raft_request_vote_result){
+            LIBRAFT_VOTE_RESULT.term = h.term, .vote_granted = flags & FLAG_GRANTED,
+            .pre_vote = flags & FLAG_PRE_VOTE ? LIBRAFT_PRE_VOTE : LIBRAFT_REAL_VOTE};
         return at_end(&r);
     case WIRE_TIMEOUT_NOW:
-        out->type = RAFT_IO_TIMEOUT_NOW;
+        out->type = RAFT_TIMEOUT_NOW;
         out->timeout_now.term = h.term;
         out->timeout_now.last_log_index = take64(&r);
         out->timeout_now.last_log_term = take64(&r);

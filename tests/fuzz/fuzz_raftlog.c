@@ -12,22 +12,21 @@ static void read_message(struct bytes in)
     struct wire_head head;
     struct raft_message m;
     struct wire_piece piece;
+    struct wire_append append;
+    struct store_entry entries[RAFT_BATCH_ENTRIES_MAX];
     uint64_t index, offset;
-    rl__heap_use();
     if (!wire_head_get(&rl, in, &head)) {
         /* The rest of the reader must not build on who it comes from. */
         if (in.len < 32) return;
     }
     (void)wire_get_ack(in, &index, &offset);
     if (wire_get_piece(in, &piece)) assert(piece.offset + piece.bytes.len <= piece.total);
-    if (!wire_get(in, &m)) return;
-    if (m.type != RAFT_IO_APPEND_ENTRIES || m.append_entries.n_entries == 0) return;
+    (void)wire_get(in, &m);
+    if (!wire_get_append(in, entries, &append)) return;
     uint64_t bytes = 0;
-    for (uint32_t i = 0; i < m.append_entries.n_entries; i++)
-        bytes += m.append_entries.entries[i].buf.len;
+    for (uint32_t i = 0; i < append.count; i++)
+        bytes += append.entries[i].payload.len;
     assert(bytes <= in.len);
-    raft_free(m.append_entries.entries[0].batch);
-    raft_free(m.append_entries.entries);
 }
 
 static void read_records(struct bytes in)

@@ -161,8 +161,8 @@ static void terms_need(struct net *n)
 
 static void check_entry(struct net *n, uint32_t place, const struct rl *rl, uint64_t index)
 {
-    const struct raft_entry *e = rl__entry(rl, index);
-    uint64_t h = hash(e->type, bytes_view(e->buf.base, e->buf.len));
+    const struct store_entry *e = rl__entry(rl, index);
+    uint64_t h = hash(e->type, e->payload);
     uint64_t prev = index > 1 ? rl__term_of(rl, index - 1) : 0;
     terms_need(n);
     struct by_term *t = term_slot(n, index, e->term);
@@ -184,7 +184,7 @@ static void check_log(struct net *n, uint32_t place, const struct rl *rl)
     uint64_t last = rl__last_index(rl);
     uint64_t last_term = rl__term_of(rl, last);
     if (last == node->seen_last && last_term == node->seen_last_term) return;
-    uint64_t from = rl->raft.log.offset + 1;
+    uint64_t from = rl->log.first;
     /* What was seen before and is still as it was need not be looked at again. */
     if (last > node->seen_last && node->seen_last >= from &&
         rl__term_of(rl, node->seen_last) == node->seen_last_term)
@@ -192,10 +192,10 @@ static void check_log(struct net *n, uint32_t place, const struct rl *rl)
     if (node->seen_members > last || from <= node->seen_members) node->seen_members = 0;
     for (uint64_t i = from; i <= last; i++) {
         check_entry(n, place, rl, i);
-        if (rl__entry(rl, i)->type == RAFT_CHANGE) node->seen_members = i;
+        if (rl__entry(rl, i)->type == RECORD_CHANGE) node->seen_members = i;
     }
-    for (uint64_t i = from; node->seen_members == 0 && --i > rl->raft.log.offset;)
-        if (rl__entry(rl, i)->type == RAFT_CHANGE) node->seen_members = i;
+    for (uint64_t i = from; node->seen_members == 0 && --i >= rl->log.first;)
+        if (rl__entry(rl, i)->type == RECORD_CHANGE) node->seen_members = i;
     node->seen_last = last;
     node->seen_last_term = last_term;
 }
@@ -211,7 +211,7 @@ static void check_committed(struct net *n, uint32_t place, const struct rl *rl)
         if (term == 0) continue; /* covered by a snapshot */
         if (n->at[i].term == 0) {
             n->at[i].term = term;
-            n->at[i].commit_term = rl->raft.current_term;
+            n->at[i].commit_term = rl->term;
         }
         if (n->at[i].term != term)
             net_fail(n, "node %u commits %llu of term %llu, another one committed it of term %llu",
@@ -226,11 +226,11 @@ static void check_committed(struct net *n, uint32_t place, const struct rl *rl)
 static void check_members(struct net *n, uint32_t place, const struct rl *rl)
 {
     uint64_t index = n->node[place].seen_members;
-    const struct raft_entry *e = rl__entry(rl, index);
+    const struct store_entry *e = rl__entry(rl, index);
     struct rl_members in_log, in_use;
     if (rl->meta_done != rl->meta_number) return; /* check_log() has not read the newest entries */
-    if (e == NULL || index > rl->raft.last_stored || rl__disk_appends(rl)) return;
-    if (!members_decode(bytes_view(e->buf.base, e->buf.len), &in_log))
+    if (e == NULL || index > rl->stored || rl__disk_appends(rl)) return;
+    if (!members_decode(e->payload, &in_log))
         net_fail(n, "node %u has a configuration that cannot be read", place);
     members_from_raft(&rl->raft.configuration, &in_use);
     bool same = in_log.count == in_use.count;
@@ -247,8 +247,8 @@ static void check_members(struct net *n, uint32_t place, const struct rl *rl)
  * have what that one committed. */
 static void check_complete(struct net *n, uint32_t place, const struct rl *rl)
 {
-    uint64_t last = rl__last_index(rl), lead_term = rl->raft.current_term;
-    for (uint64_t i = rl->raft.log.offset + 1; i <= n->committed; i++) {
+    uint64_t last = rl__last_index(rl), lead_term = rl->term;
+    for (uint64_t i = rl->log.first; i <= n->committed; i++) {
         const struct at_index *at = &n->at[i];
         if (at->term == 0 || at->commit_term >= lead_term) continue;
         if (i > last)
@@ -263,7 +263,7 @@ static void check_complete(struct net *n, uint32_t place, const struct rl *rl)
 static void check_leader(struct net *n, uint32_t place, const struct rl *rl)
 {
     struct node *node = &n->node[place];
-    uint64_t term = rl->raft.current_term;
+    uint64_t term = rl->term;
     if (node->led_term == term) return;
     node->led_term = term;
     net_note(n, place, "leads term, last", term, rl__last_index(rl));
@@ -304,9 +304,11 @@ void net__check(struct net *n, uint32_t place)
     check_log(n, place, rl);
     check_members(n, place, rl);
     check_committed(n, place, rl);
-    if (rl->raft.commit_index > rl__last_index(rl) && rl->raft.snapshot.put.data == NULL)
+    if (rl->raft.commit_index > rl__last_index(rl))
         net_fail(n, "node %u has committed what it does not have", place);
-    if (rl->raft.state == RAFT_LEADER) check_leader(n, place, rl);
+    if (rl->term != rl->raft.current_term)
+        net_fail(n, "node %u and its libraft have different terms", place);
+    if (rl->state == RAFT_LEADER) check_leader(n, place, rl);
 }
 
 void net__checked_start(struct net *n, uint32_t place)

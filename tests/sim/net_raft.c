@@ -590,11 +590,11 @@ uint32_t net_leader(struct net *n)
     uint64_t term = 0;
     for (uint32_t i = 0; i < n->nodes; i++) {
         const struct rl *rl = n->node[i].rl;
-        if (rl == NULL || rl->failed || rl->raft.state != RAFT_LEADER || rl->lead_from == 0 ||
-            rl->raft.last_applied < rl->lead_from || rl->raft.current_term < term)
+        if (rl == NULL || rl->failed || rl->state != RAFT_LEADER || rl->lead_from == 0 ||
+            rl->applied < rl->lead_from || rl->term < term)
             continue;
         best = i;
-        term = rl->raft.current_term;
+        term = rl->term;
     }
     return best;
 }
@@ -603,14 +603,14 @@ bool net_converged(struct net *n, void *ctx)
     (void)ctx;
     uint32_t leader = net_leader(n);
     if (leader == NET_NODES_MAX) return false;
-    const struct raft *r = &n->node[leader].rl->raft;
-    if (r->last_applied != rl__last_index(n->node[leader].rl)) return false;
-    for (uint32_t i = 0; i < r->configuration.n; i++) {
-        if (r->configuration.servers[i].role == RAFT_SPARE) continue;
-        uint32_t place = net_place(n, r->configuration.servers[i].id);
+    const struct rl *r = n->node[leader].rl;
+    if (r->applied != rl__last_index(r)) return false;
+    for (uint32_t i = 0; i < r->members.list.count; i++) {
+        if (r->members.list.at[i].role == RL_SPARE) continue;
+        uint32_t place = net_place(n, r->members.list.at[i].id);
         if (place == NET_NODES_MAX || n->node[place].lost) continue;
         const struct rl *rl = n->node[place].rl;
-        if (rl == NULL || rl->failed || rl->raft.last_applied != r->last_applied) return false;
+        if (rl == NULL || rl->failed || rl->applied != r->applied) return false;
         if (n->node[place].model.chain != n->node[leader].model.chain) return false;
     }
     return true;

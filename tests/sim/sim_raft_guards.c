@@ -1,7 +1,6 @@
-/* tests/sim/sim_raft_guards.c: for every guard around libraft a schedule that breaks a promise when the
- * guard is off. Each runs twice, in a process of its own: with all guards it must end well, without this
- * one it must not. Messages are lost or kept by hand, elections are forced: random seeds do not reach
- * most of these. */
+/* tests/sim/sim_raft_guards.c: for every guard around libraft a schedule that breaks a promise when the guard is off. Each runs in
+ * a process of its own. With all guards it must end well. Without its guard it must fail, on the versions of libraft that have the
+ * defect. Messages are lost or kept by hand, and elections are forced: random seeds do not reach most of these. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -12,6 +11,7 @@
 #include "tests/sim/net_priv.h"
 
 enum { A, B, C, D, E };
+enum { V15 = 1, V22 = 2, BOTH = 3, THIS_VERSION = LIBRAFT_VERSION == 22 ? V22 : V15 };
 
 /* ---- messages, seen from outside: raftlog/wire.c */
 
@@ -88,23 +88,16 @@ static void rule(struct net *n, struct rules *r,
     net_filter(n, judge == NULL ? NULL : look, r);
 }
 
-static struct raft *raft_of(struct net *n, uint32_t place)
-{
-    return &net_rl(n, place)->raft;
-}
-
 /* As if it had not heard of a leader for long. */
 static void forget(struct net *n, uint32_t place)
 {
-    if (net_rl(n, place) == NULL) return;
-    struct raft *r = raft_of(n, place);
-    if (r->state == RAFT_FOLLOWER) r->follower_state.current_leader.id = 0;
+    if (net_rl(n, place) != NULL) net_rl(n, place)->leader_until_ms = 0;
 }
 
 static bool leads(struct net *n, void *ctx)
 {
     uint32_t place = *(const uint32_t *)ctx;
-    return net_rl(n, place) != NULL && raft_of(n, place)->state == RAFT_LEADER;
+    return net_rl(n, place) != NULL && net_rl(n, place)->state == RAFT_LEADER;
 }
 
 /* Only `place` may stand; the others have no leader. Says whether it was elected. */
@@ -115,7 +108,7 @@ static bool elect(struct net *n, uint32_t place)
         forget(n, i);
     }
     for (int round = 0; round < 8; round++) {
-        raft_of(n, place)->election_timer_start = 0;
+        net_rl(n, place)->stand_ms = 0;
         if (net_run_until(n, leads, &place, 400)) return true;
         for (uint32_t i = 0; i < n->nodes; i++)
             forget(n, i);
@@ -136,13 +129,13 @@ struct wanted {
 static bool has_stored(struct net *n, void *ctx)
 {
     const struct wanted *w = ctx;
-    return net_rl(n, w->place) != NULL && raft_of(n, w->place)->last_stored >= w->index;
+    return net_rl(n, w->place) != NULL && net_rl(n, w->place)->stored >= w->index;
 }
 
 static bool has_applied(struct net *n, void *ctx)
 {
     const struct wanted *w = ctx;
-    return net_rl(n, w->place) != NULL && raft_of(n, w->place)->last_applied >= w->index;
+    return net_rl(n, w->place) != NULL && net_rl(n, w->place)->applied >= w->index;
 }
 
 static bool stored(struct net *n, uint32_t place, uint64_t index, uint64_t ms)
@@ -246,7 +239,7 @@ static void reunite(struct net *n)
     if (!net_run_until(n, net_converged, NULL, 20000)) net_fail(n, "they do not agree again");
 }
 
-/* ---- 1: entries of an older term are committed by counting */
+/* ---- entries of an older term are committed by counting */
 
 static enum net_verdict no_appends_at_all(struct rules *r, const struct seen *m)
 {
@@ -289,7 +282,7 @@ static void old_term(struct net *n)
     reunite(n);
 }
 
-/* ---- 2 and 3: an answer tells a new leader of what an old one stored */
+/* ---- an answer tells a new leader of what an old one stored */
 
 static enum net_verdict a_to_b_only(struct rules *r, const struct seen *m)
 {
@@ -342,7 +335,13 @@ static void tail(struct net *n)
     false_answer(n, false);
 }
 
-/* ---- 4, 5, 6, 7: members that are in the log and not committed */
+/* ---- members that are in the log and not committed */
+
+static enum net_verdict no_heartbeats_to_b(struct rules *r, const struct seen *m)
+{
+    (void)r;
+    return m->type == WIRE_APPEND && m->count == 0 && m->to == B ? NET_DROP : NET_PASS;
+}
 
 static void pending_members(struct net *n, bool restart, bool later)
 {
@@ -353,15 +352,12 @@ static void pending_members(struct net *n, bool restart, bool later)
     net_run_ms(n, 300);
     rule(n, &r, a_to_b_only);
     if (later) {
-        /* B gets what is committed and the change behind it in one message. */
-        net_isolate(n, B, true);
-        rule(n, &r, NULL);
+        /* B learns that a snapshot's worth is committed from the message that brings the change. */
+        rule(n, &r, no_heartbeats_to_b);
         propose_some(n, A, 20, 12);
-        net_run_ms(n, 300);
         rule(n, &r, a_to_b_only);
     }
     if (change(n, A, RL_ADD, 5, RL_SPARE) != RC_OK) net_fail(n, "the change is refused");
-    net_isolate(n, B, false);
     if (!stored(n, B, last_index(n, A), 2000)) net_fail(n, "the change is not stored at B");
     net_run_ms(n, 20);
     net_crash(n, A);
@@ -377,8 +373,8 @@ static void pending_members(struct net *n, bool restart, bool later)
     net_run_ms(n, 500);
     net_stop(n, B);
     net_start(n, B);
-    if (net_rl(n, B)->raft.configuration.n != 5)
-        net_fail(n, "B has %u members", net_rl(n, B)->raft.configuration.n);
+    if (net_rl(n, B)->members.list.count != 5)
+        net_fail(n, "B has %u members", net_rl(n, B)->members.list.count);
     reunite(n);
 }
 
@@ -395,6 +391,25 @@ static void save_members(struct net *n)
     pending_members(n, false, true);
 }
 
+/* B gets a command and a change in one message, and must be able to change the members once it leads. */
+static void change_first(struct net *n)
+{
+    must_elect(n, A);
+    net_run_ms(n, 300);
+    net_isolate(n, B, true);
+    propose_some(n, A, 1, 3);
+    if (change(n, A, RL_ADD, D, RL_SPARE) != RC_OK) net_fail(n, "the change is refused");
+    net_run_ms(n, 100);
+    net_isolate(n, B, false);
+    if (!applied(n, B, last_index(n, A), 2000)) net_fail(n, "B does not catch up");
+    net_stop(n, A);
+    net_start(n, A);
+    must_elect(n, B);
+    net_run_ms(n, 500);
+    if (change(n, B, RL_REMOVE, D, RL_SPARE) != RC_OK) net_fail(n, "B cannot change the members");
+    reunite(n);
+}
+
 static void busy(struct net *n)
 {
     must_elect(n, A);
@@ -407,13 +422,13 @@ static void busy(struct net *n)
     for (uint32_t i = 0; i < n->nodes; i++)
         net_no_ticks(n, i, i != B);
     forget(n, C);
-    raft_of(n, B)->election_timer_start = 0;
+    net_rl(n, B)->stand_ms = 0;
     net_run_ms(n, 200);
     net_run_ms(n, 8000);
     reunite(n);
 }
 
-/* ---- 8: an APPEND from before our log */
+/* ---- an APPEND from before our log */
 
 static enum net_verdict copy_first(struct rules *r, const struct seen *m)
 {
@@ -439,14 +454,42 @@ static void overlap(struct net *n)
     for (uint32_t i = 1; i <= 60; i += 10)
         propose_some(n, A, i, 10);
     net_run_ms(n, 500);
-    if (raft_of(n, 3)->log.offset == 0) net_fail(n, "nothing was compacted");
+    if (net_rl(n, 3)->log.first == 1) net_fail(n, "nothing was compacted");
     net_release(n);
     net_run_ms(n, 500);
     propose_some(n, A, 100, 10);
     reunite(n);
 }
 
-/* ---- 9: a failed write */
+/* ---- a rejection arrives after the follower has caught up */
+
+static enum net_verdict copy_rejection(struct rules *r, const struct seen *m)
+{
+    if (is_append(m) && m->to == B && r->hits == 0) return NET_DROP;
+    bool is_rejection = m->type == WIRE_APPEND_RESULT && m->from == B && m->prev != 0;
+    return is_rejection && r->hits++ == 0 ? NET_COPY : NET_PASS;
+}
+
+static void late_rejection(struct net *n)
+{
+    struct rules r = {0};
+    must_elect(n, A);
+    net_run_ms(n, 300);
+    rule(n, &r, copy_rejection);
+    propose_some(n, A, 1, 3);
+    if (!applied(n, B, last_index(n, A), 1000) || r.hits == 0)
+        net_fail(n, "B has not rejected and caught up");
+    n->cut[B][A] = true; /* A goes back to probing B. */
+    net_run_ms(n, 400);
+    n->cut[B][A] = false;
+    net_release(n);
+    net_run_ms(n, 50);
+    propose_some(n, A, 10, 3);
+    if (!applied(n, B, last_index(n, A), 5000)) net_fail(n, "B gets no more entries");
+    reunite(n);
+}
+
+/* ---- a failed write */
 
 static void fail_stop(struct net *n)
 {
@@ -461,25 +504,25 @@ static void fail_stop(struct net *n)
     reunite(n);
 }
 
-/* ---- 10: a stream of proposals */
+/* ---- a stream of proposals */
 
 static void one_batch(struct net *n)
 {
     must_elect(n, A);
     net_run_ms(n, 300);
     n->opts.delay_us_min = n->opts.delay_us_max = 20000;
-    uint64_t before = raft_of(n, A)->last_applied;
+    uint64_t before = net_rl(n, A)->applied;
     for (uint32_t i = 0; i < 1000; i++) {
         propose_as(n, A, i, 1 + i % 200, 10);
         net_run_ms(n, 2);
         rl_tick(net_rl(n, A), net_now_ms(n, A));
     }
-    if (raft_of(n, A)->last_applied < before + 10)
+    if (net_rl(n, A)->applied < before + 10)
         net_fail(n, "nothing is applied while proposals stream in");
     reunite(n);
 }
 
-/* ---- 11: how large a message may be */
+/* ---- how large a message may be */
 
 static void size(struct net *n)
 {
@@ -495,7 +538,7 @@ static void size(struct net *n)
     reunite(n);
 }
 
-/* ---- 12: the best log has the lowest term */
+/* ---- the best log has the lowest term */
 
 static enum net_verdict no_votes(struct rules *r, const struct seen *m)
 {
@@ -520,17 +563,16 @@ static void pre_vote(struct net *n)
     forget(n, B);
     forget(n, C);
     for (int i = 0; i < 10; i++) {
-        raft_of(n, B)->election_timer_start = 0;
+        net_rl(n, B)->stand_ms = 0;
         net_run_ms(n, 150);
     }
-    uint64_t high = raft_of(n, B)->current_term;
+    uint64_t high = net_rl(n, B)->term;
     net_stop(n, C);
     rule(n, &r, NULL);
     net_stop(n, B);
     net_start(n, B);
     net_start(n, A);
-    if (high < raft_of(n, A)->current_term + 3)
-        net_fail(n, "no high term: %llu", (unsigned long long)high);
+    if (high < net_rl(n, A)->term + 3) net_fail(n, "no high term: %llu", (unsigned long long)high);
     n->cut[A][C] = n->cut[C][A] = true;
     for (uint32_t i = 0; i < n->nodes; i++)
         net_no_ticks(n, i, false);
@@ -539,7 +581,7 @@ static void pre_vote(struct net *n)
     reunite(n);
 }
 
-/* ---- 13: a transfer */
+/* ---- a transfer */
 
 static void timeout_now(struct net *n)
 {
@@ -551,7 +593,7 @@ static void timeout_now(struct net *n)
     reunite(n);
 }
 
-/* ---- 14: two majorities that do not meet */
+/* ---- two majorities that do not meet */
 
 static enum net_verdict b_to_d_only(struct rules *r, const struct seen *m)
 {
@@ -586,7 +628,7 @@ static void change_rules(struct net *n)
     reunite(n);
 }
 
-/* ---- 15: a second vote for whom a leader handed over to */
+/* ---- a second vote for whom a leader handed over to */
 
 static enum net_verdict keep_now(struct rules *r, const struct seen *m)
 {
@@ -601,16 +643,19 @@ static void transfer_vote(struct net *n)
     net_run_ms(n, 300);
     rule(n, &r, keep_now);
     /* A hears nobody for a whole period, and hands over just before it notices. */
-    uint64_t period = raft_of(n, A)->election_timer_start;
+    const struct rl *a = net_rl(n, A);
+    uint64_t period = a->raft.election_timer_start;
     n->cut[B][A] = n->cut[C][A] = n->cut[A][C] = true;
-    while (raft_of(n, A)->election_timer_start == period)
+    while (THIS_VERSION == V15 && a->raft.election_timer_start == period)
         net_run_ms(n, 5);
-    while (net_now_ms(n, A) - raft_of(n, A)->election_timer_start < 560)
+    while (net_now_ms(n, A) + a->skew_ms - a->raft.election_timer_start < 560)
         net_run_ms(n, 1);
     admin.done = on_admin;
     if (rl_transfer(net_rl(n, A), &admin, net_id(n, B)) != RC_OK) net_fail(n, "no transfer");
-    net_run_ms(n, 80);
-    if (raft_of(n, A)->state == RAFT_LEADER) net_fail(n, "A still leads");
+    for (uint32_t ms = 0; a->state == RAFT_LEADER; ms++) {
+        if (ms == 300) net_fail(n, "A still leads");
+        net_run_ms(n, 1);
+    }
     /* C stands now; B has not heard of it. */
     net_no_ticks(n, A, true);
     n->cut[C][A] = n->cut[A][C] = false;
@@ -618,7 +663,7 @@ static void transfer_vote(struct net *n)
     net_no_ticks(n, C, false);
     forget(n, A);
     forget(n, C);
-    raft_of(n, C)->election_timer_start = 0;
+    net_rl(n, C)->stand_ms = 0;
     uint32_t c = C;
     if (!net_run_until(n, leads, &c, 300)) net_fail(n, "C is not elected");
     n->cut[B][A] = n->cut[C][A] = false;
@@ -630,7 +675,7 @@ static void transfer_vote(struct net *n)
     reunite(n);
 }
 
-/* ---- 16: a lone voter loses what a standby has */
+/* ---- a lone voter loses what a standby has */
 
 static void lone_term(struct net *n)
 {
@@ -654,7 +699,7 @@ static void lone_term(struct net *n)
     reunite(n);
 }
 
-/* ---- 17: a new voter that does not know it */
+/* ---- a new voter that does not know it */
 
 static void old_copy(struct net *n)
 {
@@ -695,15 +740,15 @@ static void late_leader(struct net *n)
     rule(n, &r, keep_votes_of_b);
     net_no_ticks(n, A, true);
     net_no_ticks(n, C, true);
-    raft_of(n, B)->election_timer_start = 0;
+    net_rl(n, B)->stand_ms = 0;
     net_run_ms(n, 100);
-    if (raft_of(n, B)->state != RAFT_CANDIDATE) net_fail(n, "B does not stand");
-    uint64_t term = raft_of(n, B)->current_term;
+    if (net_rl(n, B)->state != RAFT_CANDIDATE) net_fail(n, "B does not stand");
+    uint64_t term = net_rl(n, B)->term;
     rule(n, &r, b_is_away);
     must_elect(n, C);
     propose_some(n, C, 1, 5);
     if (!applied(n, C, last_index(n, C), 500)) net_fail(n, "C does not commit");
-    if (raft_of(n, C)->current_term <= term) net_fail(n, "C leads no later term");
+    if (net_rl(n, C)->term <= term) net_fail(n, "C leads no later term");
     net_release(n);
     if (!net_run_until(n, leads, &b, 50)) net_fail(n, "B does not lead its old term");
     reunite(n);
@@ -713,30 +758,34 @@ static void late_leader(struct net *n)
 
 struct scenario {
     uint32_t guard;
+    uint32_t needed_by; /* The versions of libraft on which it fails without the guard. */
     const char *name;
     uint32_t voters, spares;
     void (*run)(struct net *n);
     uint32_t snapshot_entries, trailing;
 };
 static const struct scenario scenarios[] = {
-    {GUARD_OLD_TERM, "old term", 3, 0, old_term, 0, 0},
-    {GUARD_STALE_RESULT, "stale result", 5, 0, stale_result, 0, 0},
-    {GUARD_TAIL, "tail", 5, 0, tail, 0, 0},
-    {GUARD_START_MEMBERS, "members at a start", 5, 1, start_members, 0, 0},
-    {GUARD_ROLLBACK, "rollback", 5, 1, rollback, 5, 1},
-    {GUARD_SAVE_MEMBERS, "members in a snapshot", 5, 1, save_members, 20, 15},
-    {GUARD_BUSY, "busy disk", 3, 1, busy, 0, 0},
-    {GUARD_OVERLAP, "overlap", 3, 1, overlap, 20, 1},
-    {GUARD_FAIL_STOP, "fail-stop", 3, 0, fail_stop, 0, 0},
-    {GUARD_ONE_BATCH, "one batch", 3, 0, one_batch, 0, 0},
-    {GUARD_SIZE, "size", 3, 0, size, 0, 0},
-    {GUARD_PRE_VOTE, "pre-vote", 3, 0, pre_vote, 0, 0},
-    {GUARD_TIMEOUT_NOW, "timeout now", 3, 0, timeout_now, 0, 0},
-    {GUARD_CHANGE, "change rules", 4, 0, change_rules, 0, 0},
-    {GUARD_TRANSFER_VOTE, "transfer vote", 3, 0, transfer_vote, 0, 0},
-    {GUARD_LONE_TERM, "lone term", 1, 1, lone_term, 0, 0},
-    {GUARD_VOTE, "old copy of the members", 1, 1, old_copy, 0, 0},
-    {0, "late leader", 3, 0, late_leader, 0, 0}, /* no guard: it ends well */
+    {GUARD_OLD_TERM, V15, "old term", 3, 0, old_term, 0, 0},
+    {GUARD_STALE_RESULT, V15, "stale result", 5, 0, stale_result, 0, 0},
+    {GUARD_TAIL, V15, "tail", 5, 0, tail, 0, 0},
+    {GUARD_ROLLBACK, V15, "members at a start", 5, 1, start_members, 0, 0},
+    {GUARD_ROLLBACK, V15, "rollback", 5, 1, rollback, 5, 1},
+    {GUARD_CHANGE_FIRST, V22, "change first", 3, 1, change_first, 0, 0},
+    {GUARD_SAVE_MEMBERS, V15, "members in a snapshot", 5, 1, save_members, 20, 15},
+    {GUARD_BUSY, V15, "busy disk", 3, 1, busy, 0, 0},
+    {GUARD_OVERLAP, BOTH, "overlap", 3, 1, overlap, 20, 1},
+    {GUARD_LATE_REJECTION, V22, "late rejection", 3, 0, late_rejection, 0, 0},
+    {GUARD_SIZE, BOTH, "size", 3, 0, size, 0, 0},
+    {GUARD_PRE_VOTE, BOTH, "pre-vote", 3, 0, pre_vote, 0, 0},
+    {GUARD_CHANGE, BOTH, "change rules", 4, 0, change_rules, 0, 0},
+    {GUARD_ONE_VOTE, V15, "transfer vote", 3, 0, transfer_vote, 0, 0},
+    {GUARD_LONE_TERM, BOTH, "lone term", 1, 1, lone_term, 0, 0},
+    {GUARD_NEW_VOTER, BOTH, "old copy of the members", 1, 1, old_copy, 0, 0},
+    /* These have no guard, and end well. */
+    {0, 0, "fail-stop", 3, 0, fail_stop, 0, 0},
+    {0, 0, "one batch", 3, 0, one_batch, 0, 0},
+    {0, 0, "timeout now", 3, 0, timeout_now, 0, 0},
+    {0, 0, "late leader", 3, 0, late_leader, 0, 0},
 };
 static const struct scenario *now;
 
@@ -762,11 +811,11 @@ static uint64_t run_off(uint64_t seed)
 
 int main(int argc, char **argv)
 {
-    uint32_t only = argc > 1 ? (uint32_t)strtoul(argv[1], NULL, 10) : 0;
+    const char *only = argc > 1 ? argv[1] : NULL;
     uint32_t passed = 0, failed = 0;
-    if (argc > 2) { /* one guard, in this process: `on` or `off`, seed */
+    if (argc > 2) { /* one schedule, in this process: its name, `on` or `off`, seed */
         for (uint32_t i = 0; i < COUNT_OF(scenarios); i++)
-            if (scenarios[i].guard == only) now = &scenarios[i];
+            if (strcmp(scenarios[i].name, only) == 0) now = &scenarios[i];
         uint64_t seed = argc > 3 ? strtoull(argv[3], NULL, 10) : 1;
         uint64_t steps = strcmp(argv[2], "off") == 0 ? run_off(seed) : run_one(seed);
         printf("passed in %llu steps\n", (unsigned long long)steps);
@@ -776,14 +825,15 @@ int main(int argc, char **argv)
     for (uint32_t i = 0; i < COUNT_OF(scenarios); i++) {
         struct net_counts with, without = {.failed = ROUNDS};
         now = &scenarios[i];
-        if (only != 0 && now->guard != only) continue;
+        if (only != NULL && strcmp(now->name, only) != 0) continue;
+        bool is_needed = (now->needed_by & THIS_VERSION) != 0;
         net_fork_seeds(1, ROUNDS, run_one, false, &with);
-        if (now->guard != 0) net_fork_seeds(1, ROUNDS, run_off, true, &without);
+        if (is_needed) net_fork_seeds(1, ROUNDS, run_off, true, &without);
         /* What a power loss leaves is drawn: not every round of every schedule can break. */
         bool good = with.failed == 0 && without.failed >= ROUNDS / 2;
-        printf("%s guard %2u %-22s on: %u of %u pass", good ? "ok  " : "FAIL", now->guard,
+        printf("%s guard %2u %-23s on: %u of %u pass", good ? "ok  " : "FAIL", now->guard,
                now->name, with.passed, ROUNDS);
-        if (now->guard != 0) printf(", off: %u of %u fail", without.failed, ROUNDS);
+        if (is_needed) printf(", off: %u of %u fail", without.failed, ROUNDS);
         printf("\n");
         passed += good;
         failed += !good;

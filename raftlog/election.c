@@ -1,0 +1,121 @@
+/* raftlog/election.c: when a member stands for election, and for whom it votes.
+ *
+ * Moon keeps the election timer, because libraft has no call that shortens its own. A follower or candidate is ticked only when
+ * Moon's timer has run out, and libraft's clock is then put forward by its longest timeout. No safety rests on either clock. */
+#include "raftlog/raftlog_priv.h"
+
+static void stand_within(struct rl *rl, uint32_t least_ms, uint32_t spread_ms)
+{
+    rl->stand_ms = rl->now_ms + least_ms + rng_below(&rl->rng, spread_ms + 1);
+}
+
+void rl__reset_timer(struct rl *rl)
+{
+    stand_within(rl, rl->opts.election_ms, rl->opts.election_ms);
+}
+
+void rl__heard_leader(struct rl *rl, uint64_t id)
+{
+    rl->leader = id;
+    rl->leader_until_ms = rl->now_ms + rl->opts.election_ms;
+    rl__reset_timer(rl);
+}
+
+/* The leader counts as silent from now on, so this member votes, and stands after a random delay. If the leader lives, the others
+ * refuse the pre-vote, and its next heartbeat resets the timer. */
+void rl_link_lost(struct rl *rl, uint64_t id)
+{
+    if (rl->state != RAFT_FOLLOWER || id != rl->leader || rl->now_ms >= rl->leader_until_ms) return;
+    rl->leader_until_ms = 0;
+    stand_within(rl, rl->opts.heartbeat_ms, rl->opts.election_ms / 2);
+}
+
+/* ---- standing */
+
+static bool is_lone_voter(const struct rl *rl)
+{
+    const struct rl_members *members = &rl->members.list;
+    for (uint32_t i = 0; i < members->count; i++)
+        if ((members->at[i].role == RL_VOTER) != (members->at[i].id == rl->opts.id)) return false;
+    return rl__member(rl, rl->opts.id) != NULL;
+}
+
+/* A lone voter elects itself without a new term, and it sends entries before they are on its own disk. After a crash it would
+ * write others under the same index and term. */
+void rl__lone_term(struct rl *rl)
+{
+    if (guard_on(GUARD_LONE_TERM) && is_lone_voter(rl)) rl__set_vote(rl, rl->term + 1, rl->opts.id);
+}
+
+static void stand(struct rl *rl)
+{
+    if (is_lone_voter(rl)) {
+        if (!rl__disk_calls_back(rl)) rl__raft_restart(rl);
+        return;
+    }
+    bool is_first = rl->state == RAFT_FOLLOWER;
+    rl->skew_ms += 2 * rl->opts.election_ms;
+    rl->tick(&rl->io);
+    rl__after_call(rl);
+    rl__reset_timer(rl);
+    if (rl->state != RAFT_CANDIDATE) return;
+    rl->leader = 0;
+    /* Two members that stand in the same tick split the votes, and one that stands before the other has given up the old leader is
+     * refused. So the first attempt is repeated soon. Later ones take their time, in case votes are slower than that. */
+    if (is_first) stand_within(rl, rl->opts.election_ms / 4, rl->opts.election_ms / 2);
+}
+
+void rl__election_tick(struct rl *rl)
+{
+    if (rl->state == RAFT_LEADER) {
+        rl__reset_timer(rl);
+        if (rl->now_ms - rl->ticked_ms < rl->opts.heartbeat_ms) return;
+        rl->ticked_ms = rl->now_ms;
+        rl->tick(&rl->io);
+        rl__after_call(rl);
+        return;
+    }
+    if (rl->now_ms < rl->stand_ms || rl->installing) return;
+    /* An election while entries are on their way to the disk would compare a log that is not there. */
+    if (!guard_on(GUARD_BUSY) || !rl__disk_appends(rl)) stand(rl);
+}
+
+/* ---- voting */
+
+static bool may_vote_for(const struct rl *rl, const struct raft_request_vote *v)
+{
+    return v->pre_vote || v->term > rl->term || rl->vote == 0 || rl->vote == v->candidate_id;
+}
+
+void rl__receive_vote(struct rl *rl, struct raft_message *m)
+{
+    struct raft_request_vote *v = &m->request_vote;
+    if (guard_on(GUARD_ONE_VOTE) && v->term == rl->term && !may_vote_for(rl, v)) return;
+    /* libraft refuses while it knows a leader, and forgets that leader only when it stands itself. */
+    if (rl->now_ms >= rl->leader_until_ms) rl->leader = 0;
+    if (rl->state != RAFT_LEADER && rl->leader == 0) v->disrupt_leader = true;
+    rl->ballot = v;
+    rl__give_message(rl, m);
+    rl->ballot = NULL;
+}
+
+/* Raft's rule, by the term after libraft has seen the request. It does not ask whether this member is a voter: a new voter may not
+ * have that entry yet, and without its vote no leader could be elected to send it. */
+static bool owes_vote(const struct rl *rl, const struct raft_request_vote *v)
+{
+    uint64_t last = rl__last_index(rl), last_term = rl__term_of(rl, last);
+    bool is_up_to_date = v->last_log_term > last_term ||
+                         (v->last_log_term == last_term && v->last_log_index >= last);
+    return v->disrupt_leader && v->term >= rl->term && may_vote_for(rl, v) && is_up_to_date &&
+           rl__member(rl, rl->opts.id) != NULL;
+}
+
+void rl__amend_vote(struct rl *rl, struct raft_request_vote_result *result)
+{
+    const struct raft_request_vote *v = rl->ballot;
+    if (guard_on(GUARD_NEW_VOTER) && !result->vote_granted && owes_vote(rl, v)) {
+        result->vote_granted = true;
+        if (!v->pre_vote) rl__set_vote(rl, rl->term, v->candidate_id);
+    }
+    if (guard_on(GUARD_PRE_VOTE) && v->pre_vote && !result->vote_granted) result->term = rl->term;
+}
