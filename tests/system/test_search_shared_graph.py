@@ -41,8 +41,8 @@ def nearest(point, among=range(DOCS), count=K, points=POINTS):
     return sorted(among, key=lambda n: math.dist(point, points[n]))[:count]
 
 
-def recall(c, among="*", numbers=range(DOCS), points=POINTS):
-    queries = points[::200]
+def recall(c, among="*", numbers=range(DOCS), points=POINTS, step=200):
+    queries = points[::step]
     replies = [found(reply) for reply in c.pipeline([knn(point, among) for point in queries])]
     assert all(len(reply) == K and set(reply) <= set(numbers) for reply in replies)
     return sum(len(set(reply) & set(nearest(point, numbers, points=points))) for point, reply in zip(queries, replies, strict=True)) / K / len(queries)
@@ -117,7 +117,7 @@ def test_near_copies_on_several_shards():
     points = [[x + r.gauss(0, 0.001) for x in originals[n % 100]] for n in range(DOCS)]
     with start_moon(shards=4) as node, node.client() as c:
         fill(c, points)
-        until(lambda: recall(c, points=points) > 0.9)
+        until(lambda: recall(c, points=points, step=41) > 0.95)  # Each query has another original.
 
 
 def test_a_flush_frees_the_graph_and_all_shards_join_the_next():

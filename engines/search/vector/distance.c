@@ -14,6 +14,7 @@
 
 #define FLOAT_STEP 1.2e-7f
 #define BATCH_AHEAD 4u
+#define ALIKE_FACTOR 64.0f /* Of squares: eight times as near. */
 
 static bool is_product(const struct vectors *v, const struct probe *p)
 {
@@ -112,6 +113,18 @@ static float inverted(float square, float length, float other)
 {
     double both = (double)length * (double)other;
     return both > 0 ? (float)((double)square / (both * both)) : length == other ? 0 : INFINITY;
+}
+
+bool graph_are_alike(struct vectors *v, const struct probe *p, const struct node *a,
+                     const struct node *b, float distance)
+{
+    if (!node_has_floats(a) || !node_has_floats(b) || is_product(v, p)) return false;
+    float between =
+        v->codec.kernels->floats(floats_of(v, a), floats_of(v, b), v->floats_width, true);
+    v->compared += 4;
+    if (v->opts.metric == VECTOR_COSINE) between /= 2;
+    if (v->opts.metric == VECTOR_IP) between = inverted(between, a->length, b->length);
+    return between * ALIKE_FACTOR < distance;
 }
 
 /* The usual case in one pass. False: one of them has floats, or is a vector of zeros. */

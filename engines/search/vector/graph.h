@@ -251,6 +251,9 @@ HOT_INLINE bool graph_is_beyond(const struct vectors *v, const struct probe *p,
 }
 /* Are two nodes so near that their codes say little of how near? */
 bool graph_is_blurred(struct vectors *v, const struct probe *p, const struct node *n);
+/* Seen from the probe at `distance`, are these two as good as one? Only nodes with floats can be. */
+bool graph_are_alike(struct vectors *v, const struct probe *p, const struct node *a,
+                     const struct node *b, float distance);
 /* `x` is the query, which is changed; `room` has v->floats_width + v->codec.width floats. */
 void graph_query(const struct vectors *v, double *x, double norm, float *room, struct probe *out);
 

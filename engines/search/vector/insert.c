@@ -28,7 +28,11 @@ static void choose_links(struct vectors *v, uint32_t id, uint32_t level)
     struct node *n = store_node(&v->store, id);
     uint32_t count = graph_choose(v, v->keys, keys_count, v->links, 0, v->opts.m);
     node_lock(n);
+    /* A node that is linked again keeps what fits of its old links, which may be the only way out of its crowd. */
+    uint32_t old = v->insert.id == id && v->insert.again ? links_read(v, n, level, v->gone) : 0;
     links_write(v, n, level, v->links, count);
+    for (uint32_t i = 0; i < old; i++)
+        (void)links_add(v, n, level, v->gone[i]);
     node_unlock(n);
 }
 

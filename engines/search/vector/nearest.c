@@ -98,13 +98,7 @@ void beam_push(struct beam *b, float distance, uint32_t node, bool hidden)
             mem_resize(MEM_ENGINE, b->items, sizeof *b->items * b->cap, sizeof *b->items * cap);
         b->cap = cap;
     }
-    uint32_t at = 0;
-    for (uint32_t size = b->count; size > 0;) {
-        uint32_t half = size / 2;
-        bool behind = b->items[at + half] < key;
-        at = behind ? at + half + 1 : at;
-        size = behind ? size - half - 1 : half;
-    }
+    uint32_t at = beam_place(b, key);
     memmove(b->items + at + 1, b->items + at, sizeof *b->items * (b->count - at));
     b->items[at] = key;
     b->count++;

@@ -61,6 +61,18 @@ HOT_INLINE bool beam_may_take(const struct beam *b, float distance)
 {
     return b->found < b->want || near_key(distance, 0) <= b->items[b->count - 1];
 }
+/* How many of its items are below `key`. */
+HOT_INLINE uint32_t beam_place(const struct beam *b, uint64_t key)
+{
+    uint32_t at = 0;
+    for (uint32_t size = b->count; size > 0;) {
+        uint32_t half = size / 2;
+        bool behind = b->items[at + half] < key;
+        at = behind ? at + half + 1 : at;
+        size = behind ? size - half - 1 : half;
+    }
+    return at;
+}
 /* The nearest that was not walked, marked so; UINT32_MAX: none. */
 uint32_t beam_next(struct beam *b);
 void beam_free(struct beam *b);

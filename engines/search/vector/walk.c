@@ -4,6 +4,7 @@
 #include "shard/base/mem.h"
 
 #define BATCH 64u /* nodes compared in one call */
+#define CROWD_WIDENS 8u
 
 struct probe graph_probe(const struct vectors *v, uint32_t node, uint32_t room)
 {
@@ -69,6 +70,21 @@ uint32_t graph_descend(struct vectors *v, const struct probe *p, uint32_t entry,
     return at;
 }
 
+/* A crowd of near copies would fill the beam of a walk that only passes it. The walk would end there: a search would miss, and a
+ * new node would be linked far from its true neighbours. So a crowd takes only one place of the beam's width, until the beam has
+ * grown by CROWD_WIDENS. Its nodes have nearly the same distance, so they lie side by side in the beam. */
+static bool is_one_of_many(struct walk *w, const struct node *n, float distance)
+{
+    const struct beam *b = &w->beam;
+    if (b->count / CROWD_WIDENS >= b->want) return false;
+    uint32_t at = beam_place(b, near_key(distance, 0));
+    for (uint32_t i = at > 0 ? at - 1 : 0; i < b->count && i <= at; i++) {
+        const struct node *other = store_node(&w->v->store, beam_node(b->items[i]));
+        if (graph_are_alike(w->v, &w->probe, n, other, distance)) return true;
+    }
+    return false;
+}
+
 static void look_at(struct walk *w, const uint32_t *ids, uint32_t count)
 {
     struct vectors *v = w->v;
@@ -80,7 +96,9 @@ static void look_at(struct walk *w, const uint32_t *ids, uint32_t count)
     for (uint32_t i = 0; i < count; i++) {
         if (beam_may_take(&w->beam, distances[i]))
             beam_push(&w->beam, distances[i], ids[i],
-                      nodes[i]->state != NODE_LINKED || !walk_passes(w, ids[i]));
+                      nodes[i]->state != NODE_LINKED || !walk_passes(w, ids[i]) ||
+                          (unlikely(node_has_floats(nodes[i])) &&
+                           is_one_of_many(w, nodes[i], distances[i])));
         if (w->within == NULL) continue;
         float slack = graph_slack(v, &w->probe, nodes[i], distances[i], SLACK_LIKELY);
         if (distances[i] - slack > w->radius)
