@@ -9,7 +9,8 @@
 # V=1                                 show the commands
 
 MODE ?= release
-VERSION := 0.1.0
+# After a change, `make version` writes it into the chart and the SDKs.
+VERSION := 0.2.0
 PREFIX ?= /usr/local
 OUT := build/$(MODE)
 
@@ -154,7 +155,7 @@ bins = $(patsubst %.c,$(OUT)/%,$(call one,$1))
 none_named = $(if $(and $(T),$(if $(call one,$1),,x)),$(error no test named $(T)))
 
 .PHONY: all run test check check-tsan unit-programs tsan-programs sim sim-programs fuzz fuzz-programs \
-    bench bench-programs proc-programs headers lint format tuned install install-service deb docs kustomize clean help FORCE
+    bench bench-programs proc-programs headers lint format tuned install install-service deb dist version docs kustomize clean help FORCE
 
 all: $(PROGRAMS) $(call libs_of,$(ROOMS))
 
@@ -173,6 +174,8 @@ help:
 	@echo 'make install-service                         also the unit for systemd, and /etc/moon/moon.conf'
 	@echo 'make tuned               build/tuned/, optimised by a profile; install and deb take it with BIN=build/tuned'
 	@echo 'make deb                 a Debian package in build/deb/'
+	@echo 'make dist                a whole release in build/dist/: sources, package, chart, SDKs, checksums'
+	@echo 'make version             writes VERSION of this file into the chart, the SDKs and the manual'
 	@echo 'make docs                writes the pages of commands and settings in docs/reference'
 	@echo 'make kustomize           writes deploy/kustomize/moon.yaml from the chart'
 	@echo 'make clean               removes what was compiled; build/venv and build/run stay'
@@ -404,6 +407,12 @@ deb: $(BINARIES)
 	@$(MAKE) -s install-service DESTDIR=build/deb/root PREFIX=/usr UNIT_DIR=/lib/systemd/system
 	$(Q)sh deploy/deb/build build/deb/root $(VERSION) $(notdir $(filter %.a,$(call third_party,$(ROOMS))))
 
+dist: deb
+	$(Q)sh deploy/dist $(VERSION)
+
+version:
+	$(Q)sh deploy/stamp-version $(VERSION)
+
 docs: $(BINARIES)
 	python3 deploy/manual/reference $(BIN) docs/reference
 
@@ -411,7 +420,7 @@ kustomize:
 	helm template moon deploy/helm --no-hooks --set auth.existingSecret=moon >deploy/kustomize/moon.yaml
 
 clean:
-	rm -rf build/release build/tuned build/aarch64 build/debug build/asan build/tsan build/fuzz build/deb build/lint build/test-logs
+	rm -rf build/release build/tuned build/aarch64 build/debug build/asan build/tsan build/fuzz build/deb build/dist build/lint build/test-logs
 
 -include $(patsubst %.c,$(OUT)/%.d,$(foreach r,$(ROOMS),$(call room_all,$r)) \
     $(HELP_SRCS) $(UNIT_SRCS) $(SIM_SRCS) $(SIM_CLUSTER_SRCS) $(SIM_GROUP_SRCS) $(FUZZ_SRCS) $(BENCH_SRCS) $(PROC_SRCS) \
