@@ -3,6 +3,7 @@
 #ifndef MOON_NODE_CLIENT_EVICT_H
 #define MOON_NODE_CLIENT_EVICT_H
 
+#include <stdbool.h>
 #include <stdint.h>
 
 extern struct client_evict_opts {
@@ -11,5 +12,7 @@ extern struct client_evict_opts {
 
 /* Returns the number of connections closed so far. Any thread may call it. */
 uint64_t client_evicted_count(void);
+/* Call it after the limit has changed. It returns true. */
+bool client_evict_configure(void);
 
 #endif

@@ -15,7 +15,6 @@
 #include "node/secure.h"
 #include "shard/base/log.h"
 #include "shard/offload/stats.h"
-#include "shard/resp/value.h"
 #include "shard/rt/sock.h"
 
 /* Reading from the socket pauses when this much input is waiting to run. */
@@ -25,9 +24,9 @@
 #define HELD_TIDY_BYTES (64u << 10)
 #define PIECE_BYTES_MIN (256u << 10)
 /* Output of this size is sent without waiting for further answers. */
-#define WRITE_BATCH_BYTES_MAX (16u << 10)
+#define LINGER_BYTES_MAX (16u << 10)
 /* Longest wait for further answers before a send: a few iterations of a busy shard. */
-#define WRITE_BATCH_NS_MAX 200000u
+#define LINGER_NS_MAX 200000u
 
 bool acl_free[ACL_USERS_MAX] = {[ACL_NODE] = true, [ACL_PEER] = true};
 const struct authority *authority;
@@ -122,7 +121,6 @@ struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
     c->stream.events = kind == CONN_TLS ? &tls_events
                        : node_loading() ? &early_events
                                         : &conn_events;
-    c->gathers_tail = &c->gathers;
     c->worker = w;
     c->flags = kind;
     c->id = atomic_fetch_add_explicit(&node.next_client_id, 1, memory_order_relaxed);
@@ -133,7 +131,6 @@ struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
     buf_init(&c->held, MEM_CONN);
     c->pieces_tail = &c->pieces;
     c->output_fits = OUT_PAUSE_BYTES;
-    c->far_from = FAR_NONE;
     c->deal = w->deal - (w->index >= atomic_load_explicit(&node.active, memory_order_relaxed));
     c->created_ms = c->active_ms = reactor_now_ms(&w->shard.reactor);
     sock_peer_name(fd, c->peer, sizeof c->peer);
@@ -173,7 +170,6 @@ void conn__move(struct conn *c, struct worker *to)
     delist(c);
     c->worker = to;
     enlist(c);
-    c->commit_lsn = c->skip_batch = 0;
     conn_review(c);
 }
 
@@ -212,7 +208,6 @@ static void on_gone(struct io_stream *s)
         take_piece(c);
     buf_free(&c->sending);
     buf_free(&c->held);
-    mem_free(MEM_CONN, c->marks, c->marks_cap * sizeof *c->marks);
     mem_free(MEM_CONN, c->pends, c->pends_cap * sizeof *c->pends);
     mem_free(MEM_CONN, c->far_bytes, node.shards * sizeof *c->far_bytes);
     free_text(c->session.name);
@@ -221,39 +216,22 @@ static void on_gone(struct io_stream *s)
     mem_free(MEM_CONN, c, sizeof *c);
 }
 
-/* Removes c from a singly linked list that is threaded through `next`. */
-#define UNLINK(list_head, c, next)                                                                 \
-    do {                                                                                           \
-        struct conn **link_ = &(list_head);                                                        \
-        while (*link_ != NULL && *link_ != (c))                                                    \
-            link_ = &(*link_)->next;                                                               \
-        if (*link_ != NULL) *link_ = (c)->next;                                                    \
-    } while (0)
-
 void conn_close_now(struct conn *c)
 {
     if (c->flags & CONN_CLOSING) return;
     struct worker *w = c->worker;
-    if (c->flags & CONN_DIRTY) UNLINK(w->dirty, c, dirty_next);
-    if (c->flags & CONN_AWAITS_COMMIT) UNLINK(w->awaits_commit, c, next_awaiting_commit);
-    if (c->leaves) UNLINK(w->leaving, c, leaving_next);
-    if (c->is_gathered) UNLINK(w->txn.gathered, c, gathered_next);
-    if (c->flags & CONN_WAIT_ROOM) dispatch_leave_room(w, c);
+    for (struct conn **link = &w->dirty; c->flags & CONN_DIRTY; link = &(*link)->dirty_next) {
+        if (*link != c) continue;
+        *link = c->dirty_next;
+        break;
+    }
+    dispatch_conn_closes(c);
     /* The ready list or the batch may be in use. Both skip a closing connection, and settle() in
      * worker.c unlinks it. */
     c->flags = (c->flags & (CONN_READY | CONN_UNIX)) | CONN_CLOSING;
-    for (uint32_t i = 0; i < c->pends_count; i++) {
-        struct pend *p = &c->pends[(c->pends_head + i) & (c->pends_cap - 1)];
-        if (p->merge != NULL) dispatch_merge_drop(p->merge);
-        if (p->join != NULL) multi_join_drop(p->join);
-        p->merge = NULL;
-        p->join = NULL;
-        dispatch_drop_returned(p->returned);
-    }
     for (part_conn *const *closed = part_steps.conn_closed; *closed != NULL; closed++)
         (*closed)(c);
-    w->returned -= c->returned_count;
-    c->pends_count = c->returned_count = c->unran = 0;
+    c->pends_count = c->waits = 0;
     delist(c);
     atomic_fetch_sub_explicit(&node.clients, 1, memory_order_relaxed);
     if (!(c->flags & CONN_READY)) w->shard.io->ops->stream_close(w->shard.io, &c->stream);
@@ -271,14 +249,14 @@ size_t conn_memory_bytes(const struct conn *c)
     FOR_PARTS(p, conn_bytes)
     of_parts += p->conn_bytes(c);
     return sizeof *c + c->in.cap + c->out.cap + c->sending.cap + c->pieces_bytes + c->held.cap +
-           c->marks_cap * sizeof *c->marks + c->pends_cap * sizeof *c->pends + of_parts;
+           c->pends_cap * sizeof *c->pends + of_parts;
 }
 
 /* ---- Receiving and parsing input */
 
 void conn__ready(struct conn *c)
 {
-    if (c->flags & (CONN_READY | CONN_CLOSING | CONN_WAITS | CONN_CLOSE_AFTER_REPLY)) return;
+    if ((c->flags & (CONN_READY | CONN_CLOSING | CONN_CLOSE_AFTER_REPLY)) || c->waits != 0) return;
     c->flags |= CONN_READY;
     c->drained = false;
     c->ready_next = NULL;
@@ -288,7 +266,7 @@ void conn__ready(struct conn *c)
 
 static bool is_blocked(const struct conn *c)
 {
-    return c->flags & (CONN_WAITS | CONN_CLOSE_AFTER_REPLY);
+    return c->waits != 0 || (c->flags & CONN_CLOSE_AFTER_REPLY);
 }
 
 /* True if c's socket is still read although c waits. A client in a blocking command may write
@@ -296,7 +274,7 @@ static bool is_blocked(const struct conn *c)
  * exceed the work budget may read them only when it has written its whole pipeline. */
 static bool is_read_on(const struct conn *c)
 {
-    return unlikely(c->flags & (CONN_WAIT_KEYS | CONN_WAIT_OUTPUT)) && !conn__memory_is_short(c);
+    return unlikely(c->waits & (WAIT_BLOCKED | WAIT_OUTPUT)) && !conn__memory_is_short(c);
 }
 
 /* Pauses reading if much input is waiting. A single larger request is read to its end, since
@@ -389,9 +367,9 @@ void conn__hear(struct conn *c, struct bytes text)
 void conn__close_if_drained(struct conn *c)
 {
     if (block_outlasts_eof(c)) return;
-    if ((c->flags & (CONN_WAIT_KEYS | CONN_WAIT_PAUSE)) || conn_traits(c).blocks_elsewhere)
+    if ((c->waits & (WAIT_BLOCKED | WAIT_PAUSE)) || conn_traits(c).blocks_elsewhere)
         conn_close_now(c); /* A blocked client that has left must not be served an element. */
-    else if (!(c->flags & (CONN_READY | CONN_WAITS)))
+    else if (!(c->flags & CONN_READY) && c->waits == 0)
         conn_close_after_reply(c);
 }
 
@@ -472,7 +450,7 @@ __attribute__((flatten)) static bool parse_requests(struct worker *w, struct con
         q->end = at += request.wire_bytes;
         prepare(w, c, &q->rq, &request);
         /* A command may authenticate, which changes the parser's limits for the next one. */
-        stops = (unlikely(c->steps) && dispatch_ends_step(w, c, &q->rq)) || !known;
+        stops = !known;
         q++;
     }
     if (unlikely(result == RESP_BAD)) /* The connection closes when the batch reaches this entry. */
@@ -494,9 +472,7 @@ bool conn__fill(struct worker *w, struct conn *c)
     /* The connection stalled in an earlier batch of this iteration. Its skipped requests must
      * run first, in the next iteration. */
     if (unlikely(c->parsed != c->consumed)) return true;
-    if (unlikely(c->steps || c->unran > 0)) dispatch_begin_step(c);
-    if ((c->flags & (CONN_CLOSING | CONN_WAITS | CONN_CLOSE_AFTER_REPLY)) || has_had_share(c))
-        return true;
+    if ((c->flags & CONN_CLOSING) || is_blocked(c) || has_had_share(c)) return true;
     if (w->batch_count == BATCH_MAX) return false;
     size_t from = c->parsed;
     uint32_t first = w->batch_count, share = ITERATION_CONN_COMMANDS_MAX - c->iteration_commands;
@@ -529,15 +505,15 @@ void conn__settle(struct conn *c)
         consume(c);
     }
     c->parsed = c->consumed = 0;
+    c->waits &= ~(uint32_t)WAIT_TURN;
     c->iteration_bytes = c->iteration_commands = 0;
     if (c->in.len == 0 && c->in.cap > FREE_SLICE_BYTES) buf_shrink(&c->in, 0);
 }
 
-void conn_unblock(struct conn *c, uint32_t flag)
+void conn_resume(struct conn *c, uint32_t reasons)
 {
-    c->flags &= ~flag;
-    if (flag & CONN_WAIT_ORDER) c->waits_runs = false;
-    if (c->flags & (CONN_WAITS | CONN_CLOSING)) return;
+    c->waits &= ~reasons;
+    if (c->waits != 0 || (c->flags & CONN_CLOSING)) return;
     if ((c->flags & CONN_RECV_PAUSED) && c->in.len - c->in_done < IN_PAUSE_BYTES) {
         c->flags &= ~(uint32_t)CONN_RECV_PAUSED;
         c->worker->shard.io->ops->stream_resume(c->worker->shard.io, &c->stream);
@@ -547,40 +523,6 @@ void conn_unblock(struct conn *c, uint32_t flag)
 }
 
 /* ---- Keeping replies in the order of their requests */
-
-__attribute__((noinline)) static void mark_commit_wait(struct conn *c, size_t start)
-{
-    struct worker *w = c->worker;
-    if (c->commit_lsn <= shard_released(&w->shard)) return;
-    uint64_t end = c->out_begin + c->out.len;
-    if (c->marks_count > 0) {
-        struct commit_wait_mark *last =
-            &c->marks[(c->marks_head + c->marks_count - 1) & (c->marks_cap - 1)];
-        if (last->lsn == c->commit_lsn) {
-            last->end = end;
-            return;
-        }
-    } else {
-        c->open_end = c->out_begin + start;
-    }
-    if (c->marks_count == c->marks_cap) {
-        uint32_t cap = c->marks_cap == 0 ? 8 : c->marks_cap * 2;
-        struct commit_wait_mark *marks = mem_alloc(MEM_CONN, cap * sizeof *marks);
-        for (uint32_t i = 0; i < c->marks_count; i++)
-            marks[i] = c->marks[(c->marks_head + i) & (c->marks_cap - 1)];
-        mem_free(MEM_CONN, c->marks, c->marks_cap * sizeof *c->marks);
-        c->marks = marks;
-        c->marks_cap = cap;
-        c->marks_head = 0;
-    }
-    c->marks[(c->marks_head + c->marks_count++) & (c->marks_cap - 1)] =
-        (struct commit_wait_mark){.end = end, .lsn = c->commit_lsn};
-    if (!(c->flags & CONN_AWAITS_COMMIT)) {
-        c->flags |= CONN_AWAITS_COMMIT;
-        c->next_awaiting_commit = w->awaits_commit;
-        w->awaits_commit = c;
-    }
-}
 
 static struct pend *push_pend(struct conn *c)
 {
@@ -596,15 +538,8 @@ static struct pend *push_pend(struct conn *c)
         c->pends_cap = cap;
     }
     struct pend *p = &c->pends[(c->pends_head + c->pends_count++) & (c->pends_cap - 1)];
-    *p = (struct pend){.parts_left = 0};
+    *p = (struct pend){.is_ready = true};
     return p;
-}
-
-/* True if a reply of c depends on something that is not yet safe in this shard's WAL. */
-static inline bool awaits_commit_now(const struct conn *c)
-{
-    const struct shard *shard = &c->worker->shard;
-    return unlikely(shard->waits) && c->commit_lsn > shard_released(shard);
 }
 
 /* Queues the bytes written to `held` from `start` on, behind all earlier replies. */
@@ -613,15 +548,13 @@ __attribute__((noinline)) static void hold_back(struct conn *c, size_t start)
     struct pend *last = &c->pends[(c->pends_head + c->pends_count - 1) & (c->pends_cap - 1)];
     size_t len = c->held.len - start;
     c->held_bytes += len;
-    if (last->parts_left == 0 && last->off + last->len == start) {
+    if (last->is_ready && last->off + last->len == start) {
         last->len += len;
-        last->awaits_commit |= awaits_commit_now(c);
         return;
     }
     struct pend *p = push_pend(c);
     p->off = start;
     p->len = len;
-    p->awaits_commit = awaits_commit_now(c);
 }
 
 void conn_reply_end(struct conn *c, const struct reply *r, size_t start)
@@ -639,7 +572,6 @@ void conn_reply_end(struct conn *c, const struct reply *r, size_t start)
     }
     if (to->len == start) return;
     if (likely(to == &c->out)) {
-        if (unlikely(c->worker->shard.waits)) mark_commit_wait(c, start);
         conn__dirty(c);
         return;
     }
@@ -660,13 +592,11 @@ void conn_push_here(struct conn *c, struct bytes wire)
     conn__dirty(c);
 }
 
-uint32_t conn_pend(struct conn *c, uint32_t parts, struct merge *merge)
+uint32_t conn_pend(struct conn *c)
 {
     struct pend *p = push_pend(c);
     c->pends_shard = PENDS_MIXED; /* The caller may overwrite this with a single shard. */
-    c->unran++;
-    p->parts_left = parts;
-    p->merge = merge;
+    p->is_ready = false;
     p->muted = c->session.reply_mode == REPLY_OFF || c->session.reply_mode == REPLY_SKIP_THIS;
     if (c->session.reply_mode == REPLY_SKIP_THIS) c->session.reply_mode = REPLY_ON;
     return c->pends_head + c->pends_count - 1;
@@ -681,25 +611,8 @@ struct pend *conn_pend_at(struct conn *c, uint32_t number)
 static void append_out(struct conn *c, const uint8_t *data, size_t len)
 {
     if (len == 0) return;
-    size_t start = c->out.len;
     buf_add(&c->out, data, len);
-    if (unlikely(c->worker->shard.waits)) mark_commit_wait(c, start);
     conn__dirty(c);
-}
-
-static void has_run(struct conn *c, struct pend *p)
-{
-    if (!p->ran) c->unran--;
-    p->ran = true;
-}
-
-void conn_ran(struct conn *c, uint32_t number)
-{
-    struct pend *p = conn_pend_at(c, number);
-    /* A combined reply needs more than this one shard's part to have run. */
-    if (p == NULL || p->merge != NULL || p->join != NULL) return;
-    has_run(c, p);
-    if (c->unran == 0 && c->waits_runs) conn_unblock(c, CONN_WAIT_ORDER);
 }
 
 /* Pops the first placeholder, whose reply is already in `out`, and moves the ready replies
@@ -710,7 +623,7 @@ static void leave_head(struct conn *c)
     c->pends_count--;
     while (c->pends_count > 0) {
         const struct pend *p = &c->pends[c->pends_head & (c->pends_cap - 1)];
-        if (p->parts_left > 0) return;
+        if (!p->is_ready) return;
         append_out(c, c->held.data + p->off, p->len);
         c->held_bytes -= p->len;
         c->pends_head++;
@@ -719,23 +632,20 @@ static void leave_head(struct conn *c)
     c->held.len = 0;
     /* A muted reply leaves nothing to send, so trigger the flush that closes the connection. */
     if (unlikely(c->flags & CONN_CLOSE_AFTER_REPLY)) conn__dirty(c);
-    if (c->flags & CONN_WAIT_ORDER) conn_unblock(c, CONN_WAIT_ORDER);
+    if (c->waits & WAIT_ORDER) conn_resume(c, WAIT_ORDER);
 }
 
 void conn_answer(struct conn *c, uint32_t number, struct bytes wire)
 {
     struct pend *p = conn_pend_at(c, number);
     if (p == NULL) return;
-    assert(p->parts_left > 0);
-    has_run(c, p);
-    p->parts_left = 0;
-    p->merge = NULL;
-    p->gather = NULL;
+    assert(!p->is_ready);
+    p->is_ready = true;
+    if (unlikely(p->failed)) wire = BYTES_LIT(OUTCOME_UNKNOWN);
     if (p->muted) wire.len = 0;
     if (number != c->pends_head) {
         p->off = c->held.len;
         p->len = wire.len;
-        p->awaits_commit = awaits_commit_now(c);
         buf_add(&c->held, wire.data, wire.len);
         c->held_bytes += wire.len;
         return;
@@ -749,11 +659,9 @@ bool conn_is_next(struct conn *c, uint32_t number)
     return number == c->pends_head && !conn_pend_at(c, number)->muted;
 }
 
-void conn_answered(struct conn *c, size_t start)
+void conn_answered(struct conn *c)
 {
-    if (unlikely(c->worker->shard.waits)) mark_commit_wait(c, start);
     conn__dirty(c);
-    has_run(c, conn_pend_at(c, c->pends_head));
     leave_head(c);
 }
 
@@ -803,26 +711,14 @@ static bool over_output_limit(struct conn *c)
            !conn_traits(c).replica;
 }
 
-/* Makes c a candidate for moving to another worker. This happens when it gets a reply, because
- * it is then in use and about to be idle. */
-COLD static void offer(struct conn *c)
-{
-    struct worker *w = c->worker;
-    if (c->leaves) return;
-    c->leaves = true;
-    c->leaves_since_ns = 0;
-    c->leaving_next = w->leaving;
-    w->leaving = c;
-}
-
 static void send(struct conn *c)
 {
     assert(!(c->flags & CONN_SENDING));
     c->out_bytes += c->sending.len;
     stat_bump(&c->worker->shard.stats.net_out_bytes, c->sending.len);
     c->flags |= CONN_SENDING;
-    c->write_batch_ns = 0;
-    if (unlikely(c->deal != c->worker->deal)) offer(c);
+    c->lingers_ns = 0;
+    if (unlikely(c->deal != c->worker->deal)) balance_offer(c);
     if (unlikely(c->flags & CONN_TLS)) {
         secure_send(c);
         return;
@@ -850,8 +746,7 @@ static void send_prefix(struct conn *c, size_t len)
  * because the commit-wait marks refer to it there. */
 static void set_aside(struct conn *c)
 {
-    if (likely(c->out.len < PIECE_BYTES_MIN) || c->marks_count > 0 || c->far_from != FAR_NONE)
-        return;
+    if (likely(c->out.len < PIECE_BYTES_MIN) || c->marks != NULL) return;
     if ((c->flags & CONN_COMMITS) && c->may_send(c, c->out.len) < c->out.len) return;
     struct out_piece *p = mem_alloc(MEM_CONN, sizeof *p);
     size_t cap = mem_good_size(c->out.len);
@@ -872,7 +767,7 @@ static void tidy_held(struct conn *c)
     buf_init(&held, MEM_CONN);
     for (uint32_t i = 0; i < c->pends_count; i++) {
         struct pend *p = conn_pend_at(c, c->pends_head + i);
-        if (p->parts_left > 0) continue;
+        if (!p->is_ready) continue;
         size_t off = held.len;
         buf_add(&held, c->held.data + p->off, p->len);
         p->off = off;
@@ -885,12 +780,12 @@ static void tidy_held(struct conn *c)
  * carries them all. The wait is bounded, so an endless pipeline still gets replies. */
 static bool is_answered_soon(struct conn *c)
 {
-    if (c->due == 0 || c->out.len >= WRITE_BATCH_BYTES_MAX || c->pushed > 0 ||
-        (c->flags & (CONN_WAIT_KEYS | CONN_CLOSE_AFTER_REPLY)))
+    if (c->due == 0 || c->out.len >= LINGER_BYTES_MAX || c->pushed > 0 ||
+        (c->waits & WAIT_BLOCKED) || (c->flags & CONN_CLOSE_AFTER_REPLY))
         return false;
     uint64_t now_ns = c->worker->shard.reactor.mono_ns;
-    if (c->write_batch_ns == 0) c->write_batch_ns = now_ns;
-    return now_ns - c->write_batch_ns < WRITE_BATCH_NS_MAX;
+    if (c->lingers_ns == 0) c->lingers_ns = now_ns;
+    return now_ns - c->lingers_ns < LINGER_NS_MAX;
 }
 
 void conn_flush(struct conn *c)
@@ -911,8 +806,7 @@ void conn_flush(struct conn *c)
         return;
     }
     if (is_answered_soon(c)) return;
-    size_t may = c->marks_count > 0 ? (size_t)(c->open_end - c->out_begin) : c->out.len;
-    if (unlikely(c->far_from - c->out_begin < may)) may = (size_t)(c->far_from - c->out_begin);
+    size_t may = c->marks != NULL ? (size_t)(c->open_end - c->out_begin) : c->out.len;
     if (unlikely(c->flags & CONN_COMMITS)) may = c->may_send(c, may);
     if (unlikely(c->pieces != NULL)) {
         /* A fast reader's sends finish within the iteration, so the CONN_SENDING case above
@@ -943,8 +837,8 @@ static void on_sent(struct io_stream *s, int32_t err)
     if (c->out.len > 0 || c->pieces != NULL || (c->flags & CONN_CLOSE_AFTER_REPLY)) conn__dirty(c);
     if (unlikely(c->returned_count > 0))
         dispatch_resend(c);
-    else if ((c->flags & CONN_WAIT_OUTPUT) && conn_output_bytes(c) < OUT_RESUME_BYTES)
-        conn_unblock(c, CONN_WAIT_OUTPUT);
+    else if ((c->waits & WAIT_OUTPUT) && conn_output_bytes(c) < OUT_RESUME_BYTES)
+        conn_resume(c, WAIT_OUTPUT);
     /* Lower the allowance as a backlog drains. Otherwise one iteration could refill all of it
      * into a single buffer. */
     size_t left = conn_output_bytes(c),
@@ -954,120 +848,7 @@ static void on_sent(struct io_stream *s, int32_t err)
     if (unlikely(c->unread.held > 0) && left < OUT_RESUME_BYTES) work_memory_release(&c->unread);
 }
 
-static bool pass_marks(struct conn *c, uint64_t lsn)
-{
-    while (c->marks_count > 0) {
-        struct commit_wait_mark *m = &c->marks[c->marks_head & (c->marks_cap - 1)];
-        if (m->lsn > lsn) return false;
-        c->open_end = m->end;
-        c->marks_head++;
-        c->marks_count--;
-    }
-    return true;
-}
-
-void conn__durable(struct worker *w, uint64_t lsn)
-{
-    struct conn **link = &w->awaits_commit;
-    while (*link != NULL) {
-        struct conn *c = *link;
-        uint32_t before = c->marks_count;
-        bool all = pass_marks(c, lsn);
-        if (c->marks_count != before) conn__dirty(c);
-        if (all) {
-            c->flags &= ~(uint32_t)CONN_AWAITS_COMMIT;
-            *link = c->next_awaiting_commit;
-        } else {
-            link = &c->next_awaiting_commit;
-        }
-    }
-}
-
-/* Appends one OUTCOME_UNKNOWN error to `out` for each reply in `replies`. Push messages are
- * copied unchanged. */
-static void add_unknown(struct conn *c, const uint8_t *replies, size_t len, struct buf *out)
-{
-    static const char text[] = OUTCOME_UNKNOWN;
-    for (size_t at = 0; at < len;) {
-        int64_t one = resp_value_skip(replies + at, len - at);
-        assert(one > 0);
-        bool push = replies[at] == '>';
-        if (push)
-            buf_add(out, replies + at, (size_t)one);
-        else
-            buf_add(out, text, sizeof text - 1);
-        if (!push) shard_count_error(&c->worker->shard, (const uint8_t *)text, sizeof text - 1);
-        at += (size_t)one;
-    }
-}
-
-/* Commit-wait marks fall between whole replies, so the output can be split at one. */
-void conn__fail_output(struct conn *c)
-{
-    uint64_t from = c->marks_count > 0 && c->open_end < c->far_from ? c->open_end : c->far_from;
-    size_t at = (size_t)(from - c->out_begin);
-    assert(at <= c->out.len);
-    if (c->flags & CONN_AWAITS_COMMIT) UNLINK(c->worker->awaits_commit, c, next_awaiting_commit);
-    c->far_from = FAR_NONE;
-    struct buf out;
-    buf_init(&out, MEM_CONN);
-    buf_add(&out, c->out.data, at);
-    add_unknown(c, c->out.data + at, c->out.len - at, &out);
-    buf_free(&c->out);
-    c->out = out;
-    c->marks_count = 0;
-    c->flags &= ~(uint32_t)CONN_AWAITS_COMMIT;
-    conn__dirty(c);
-}
-
-/* Fails the waiting replies that are held behind another shard's answer. Later, nothing would show
- * that they had been waiting. */
-static void fail_pends(struct conn *c, void *unused)
-{
-    (void)unused;
-    if (c->pends_count == 0 || c->held.len == 0) return;
-    struct buf held;
-    buf_init(&held, MEM_CONN);
-    for (uint32_t i = 0; i < c->pends_count; i++) {
-        struct pend *p = conn_pend_at(c, c->pends_head + i);
-        if (p->parts_left > 0) continue;
-        size_t start = held.len;
-        if (p->awaits_commit)
-            add_unknown(c, c->held.data + p->off, p->len, &held);
-        else
-            buf_add(&held, c->held.data + p->off, p->len);
-        p->off = start;
-        p->len = held.len - start;
-        p->awaits_commit = false;
-    }
-    buf_free(&c->held);
-    c->held = held;
-    c->held_bytes = held.len;
-}
-
-void conn__fail_commit_waits(struct worker *w)
-{
-    while (w->awaits_commit != NULL)
-        conn__fail_output(w->awaits_commit);
-    worker_each_conn(w, fail_pends, NULL);
-}
-
 /* ---- Timeouts and buffer shrinking, once a second */
-
-/* Frees the empty rings, which a deep pipeline may have made large. */
-static void shrink_rings(struct conn *c)
-{
-    if (c->pends_count == 0 && c->pends_cap > 0) {
-        mem_free(MEM_CONN, c->pends, c->pends_cap * sizeof *c->pends);
-        c->pends = NULL;
-        c->pends_cap = 0;
-    }
-    if (c->marks_count == 0 && c->marks_cap > 0) {
-        mem_free(MEM_CONN, c->marks, c->marks_cap * sizeof *c->marks);
-        c->marks = NULL;
-        c->marks_cap = 0;
-    }
-}
 
 /* Resumes a connection that waited for memory. Other clients may have read their replies
  * meanwhile. */
@@ -1077,15 +858,15 @@ static void try_again(struct conn *c)
     if (c->returned_count > 0)
         dispatch_resend(c);
     else
-        conn_unblock(c, CONN_WAIT_OUTPUT);
+        conn_resume(c, WAIT_OUTPUT);
 }
 
 /* True if the client is silent because it waits for the node, so that `timeout` does not apply. */
 static bool waits_for_node(const struct conn *c)
 {
     struct conn_traits t = conn_traits(c);
-    return c->pends_count > 0 || (c->flags & (CONN_WAIT_PAUSE | CONN_WAIT_DISK | CONN_PEER)) ||
-           t.subscriber || t.monitor || t.replica || t.change_feed;
+    return c->pends_count > 0 || (c->waits & (WAIT_PAUSE | WAIT_DISK | WAITS_IN_QUEUE)) ||
+           (c->flags & CONN_PEER) || t.subscriber || t.monitor || t.replica || t.change_feed;
 }
 
 void conn__cron(struct conn *c, int64_t now_ms)
@@ -1096,8 +877,8 @@ void conn__cron(struct conn *c, int64_t now_ms)
         conn_close_now(c);
         return;
     }
-    if (unlikely(c->flags & CONN_WAIT_OUTPUT) && c->due == 0) try_again(c);
-    if (unlikely(c->flags & (CONN_WAIT_KEYS | CONN_WAIT_OUTPUT))) conn__throttle(c);
+    if (unlikely(c->waits & WAIT_OUTPUT) && c->due == 0) try_again(c);
+    if (unlikely(c->waits & (WAIT_BLOCKED | WAIT_OUTPUT))) conn__throttle(c);
     if ((c->flags & CONN_SENDING) && config.client_write_timeout_ms != 0 &&
         idle_ms > (int64_t)config.client_write_timeout_ms &&
         conn_output_bytes(c) > OUT_PAUSE_BYTES && conn__memory_is_short(c)) {
@@ -1114,5 +895,8 @@ void conn__cron(struct conn *c, int64_t now_ms)
     if (c->out.len == 0) buf_shrink(&c->out, IDLE_KEEP_BYTES);
     if (c->held.len == 0) buf_shrink(&c->held, IDLE_KEEP_BYTES);
     if (!(c->flags & CONN_SENDING)) buf_shrink(&c->sending, IDLE_KEEP_BYTES);
-    shrink_rings(c);
+    if (c->pends_count > 0) return;
+    mem_free(MEM_CONN, c->pends, c->pends_cap * sizeof *c->pends);
+    c->pends = NULL;
+    c->pends_cap = 0;
 }

@@ -5,8 +5,8 @@
  *
  * Requests may finish out of order, because other shards run some of them. Each such request
  * gets a placeholder (struct pend), and later replies queue behind it. A reply may also be
- * in a commit wait: it stays in the output buffer until the WAL is safe up
- * to the position that the reply depends on. */
+ * in a commit wait: it stays in the output buffer until the WALs are safe up to the positions
+ * that it depends on (dispatch/commit_wait.h). */
 #ifndef MOON_NODE_CONN_H
 #define MOON_NODE_CONN_H
 
@@ -20,35 +20,23 @@
 #include "shard/rt/io.h"
 
 struct worker;
-struct merge;
 struct join;
 struct returned;
-struct gather;
-struct far_mark;
+struct commit_mark;
 struct tls;
 
 /* A placeholder in the connection's ordered queue of replies. While another shard's answer is
  * outstanding, every later reply waits behind it in conn.held. */
 struct pend {
-    size_t off, len;     /* Where the reply is in conn.held, once it is ready. */
-    uint32_t parts_left; /* Answers still outstanding; 0 when the reply is ready. */
-    bool ran;   /* The request has run, although its answer may still be waiting for the WAL. */
+    size_t off, len; /* Where the reply is in conn.held, once it is ready. */
+    bool is_ready;
     bool muted; /* CLIENT REPLY OFF or SKIP was in force, so the answer is dropped. */
-    /* When the reply was stored, this shard's WAL was not yet safe up to conn.commit_lsn. */
-    bool awaits_commit;
-    /* Combines the answers of several shards into one reply. NULL if one shard answers. */
-    struct merge *merge;
-    /* The optimistic multi-shard read that produces this reply (dispatch/gather.c). */
-    struct gather *gather;
+    /* The reply depends on a WAL that has failed, so OUTCOME_UNKNOWN takes its place. */
+    bool failed;
     /* Assembles the reply of an EXEC that includes connection commands (dispatch/multi.c). */
     struct join *join;
     /* Requests that other shards sent back without running them (dispatch/answer.c). */
     struct returned *returned;
-};
-/* Output up to `end` may be sent once the WAL is safe up to `lsn`. `end` counts bytes from the
- * start of the connection. */
-struct commit_wait_mark {
-    uint64_t end, lsn;
 };
 
 /* A chunk of output queued behind a slow send. A single buffer would be copied each time it
@@ -61,67 +49,55 @@ struct out_piece {
 enum conn_flag {
     /* After QUIT or a protocol error: send the remaining output, then close. */
     CONN_CLOSE_AFTER_REPLY = 1 << 0,
-    CONN_CLOSING = 1 << 1,    /* The connection is closed; it is freed in on_gone(). */
-    CONN_WAIT_ORDER = 1 << 2, /* Parsing is paused until all earlier replies are ready. */
-    CONN_WAIT_ROOM = 1 << 3,  /* Backpressure from a full mailbox or a lagging WAL; see room_for. */
-    /* Parsing is paused: there is no memory for more output, or requests were sent back. */
-    CONN_WAIT_OUTPUT = 1 << 4,
-    CONN_RECV_PAUSED = 1 << 5, /* Receiving is paused by io_stream_pause(). */
-    CONN_READY = 1 << 6,       /* On the worker's ready list: it has input to parse. */
-    CONN_DIRTY = 1 << 7,       /* On the worker's dirty list: it has output to send. */
-    CONN_AWAITS_COMMIT =
-        1 << 8,        /* On the worker's list of commit waits: output waits for the WAL. */
-    CONN_EOF = 1 << 9, /* The client has closed its sending side. */
-    CONN_UNIX = 1 << 10,
-    CONN_SENDING = 1 << 11, /* The kernel is sending the `sending` buffer. */
-    CONN_UNHEARD = 1 << 12, /* Input was or will be discarded, because the connection is closing. */
-    CONN_FIN = 1 << 13,     /* During shutdown: all output and the FIN were sent. */
-    CONN_MULTI = 1 << 14,   /* Inside MULTI: commands are queued (dispatch/multi.c). */
-    /* The request that set conn.skip_batch has run, so it must not be parsed again. */
-    CONN_RAN = 1 << 15,
-    CONN_TXN = 1 << 27,       /* Inside TXN BEGIN (txn/txn.c). */
-    CONN_WAIT_KEYS = 1 << 16, /* Parsing is paused by a blocking command (dispatch/block.c). */
+    CONN_CLOSING = 1 << 1,     /* The connection is closed; it is freed in on_gone(). */
+    CONN_RECV_PAUSED = 1 << 2, /* Receiving is paused by io_stream_pause(). */
+    CONN_READY = 1 << 3,       /* On the worker's ready list: it has input to parse. */
+    CONN_DIRTY = 1 << 4,       /* On the worker's dirty list: it has output to send. */
+    CONN_EOF = 1 << 5,         /* The client has closed its sending side. */
+    CONN_UNIX = 1 << 6,
+    CONN_SENDING = 1 << 7, /* The kernel is sending the `sending` buffer. */
+    CONN_UNHEARD = 1 << 8, /* Input was or will be discarded, because the connection is closing. */
+    CONN_FIN = 1 << 9,     /* During shutdown: all output and the FIN were sent. */
+    CONN_MULTI = 1 << 10,  /* Inside MULTI: commands are queued (dispatch/multi.c). */
+    CONN_TXN = 1 << 11,    /* Inside TXN BEGIN (txn/txn.c). */
     /* Requests go through the optional last steps of admission; see conn_review(). */
-    CONN_INSPECTED = 1 << 17,
-    CONN_WAIT_PAUSE = 1 << 18, /* Parsing is paused by CLIENT PAUSE (admin/pause.h). */
-    CONN_TLS = 1 << 19,        /* The connection uses TLS (secure.h). */
+    CONN_INSPECTED = 1 << 12,
+    CONN_TLS = 1 << 13, /* The connection uses TLS (secure.h). */
     /* Another node forwards a client's requests over this connection (proxy/). */
-    CONN_PEER = 1 << 20,
-    CONN_LOCAL = 1 << 21, /* The connection's requests are never forwarded to another node. */
-    /* With CONN_OFFLOADS: the values for all of the connection's requests in this batch are in
-     * memory. */
-    CONN_LOADED = 1 << 22,
+    CONN_PEER = 1 << 14,
+    CONN_LOCAL = 1 << 15, /* The connection's requests are never forwarded to another node. */
     /* The connection serves a request of the admin port (proxy/scope.c). */
-    CONN_ADMIN_PORT = 1 << 23,
+    CONN_ADMIN_PORT = 1 << 16,
     /* Replies may have to wait for replicas or for the lease; see conn.may_send. */
-    CONN_COMMITS = 1 << 24,
+    CONN_COMMITS = 1 << 17,
     /* The connection's requests may need values that are on disk (node/offload). */
-    CONN_OFFLOADS = 1 << 28,
-    /* Parsing is paused until offloaded values are loaded or memory is freed. */
-    CONN_WAIT_DISK = 1 << 29,
+    CONN_OFFLOADS = 1 << 18,
 };
-/* Describes a connection's requests in flight. A value below PENDS_NONE is the index of the one
- * shard that runs them all. */
-enum pends_kind {
-    PENDS_NONE = 252,
-    /* Writes to several shards that are about to be batched (dispatch/write_batch.c). */
-    PENDS_TOGETHER = 253,
-    PENDS_GATHERS = 254, /* Optimistic multi-shard reads (dispatch/gather.c). */
-    PENDS_MIXED = 255,
+/* The reasons for which a connection's requests wait. Its input is not parsed while it has any. */
+enum wait_reason {
+    WAIT_TURN = 1 << 0,     /* For the next loop iteration. It ends by itself. */
+    WAIT_ORDER = 1 << 1,    /* For all earlier replies. It ends by itself. */
+    WAIT_MAILBOX = 1 << 2,  /* For space in the mailbox of another shard. */
+    WAIT_LOG = 1 << 3,      /* For the WAL, or the delivery of push messages, to catch up. */
+    WAIT_KEY_LOCK = 1 << 4, /* For the release of a key lock. */
+    WAIT_OUTPUT = 1 << 5,   /* For memory for more output, or for requests that were sent back. */
+    WAIT_BLOCKED = 1 << 6,  /* In a blocking command (dispatch/block.c). */
+    /* For an event of a module, such as the end of CLIENT PAUSE. The client is shown as blocked,
+     * and is closed if it disconnects. */
+    WAIT_PAUSE = 1 << 7,
+    WAIT_DISK = 1 << 8, /* For offloaded values to be loaded, or for memory to be freed. */
 };
-/* The connection's input is not parsed while any of these flags is set. */
-#define CONN_WAITS                                                                                 \
-    (CONN_WAIT_ORDER | CONN_WAIT_ROOM | CONN_WAIT_OUTPUT | CONN_WAIT_KEYS | CONN_WAIT_PAUSE |      \
-     CONN_WAIT_DISK)
-
-#define FAR_NONE UINT64_MAX
+/* With these reasons the connection is in its worker's queue (dispatch/backpressure.h). */
+#define WAITS_IN_QUEUE (WAIT_MAILBOX | WAIT_LOG | WAIT_KEY_LOCK)
+#define PENDS_MIXED UINT8_MAX
 
 struct conn {
     struct io_stream stream; /* Must be first: I/O callbacks cast it back to the connection. */
     struct worker *worker;
     uint32_t index; /* Index in worker.conns. */
     uint32_t flags;
-    uint64_t id; /* The CLIENT ID, unique in the process. */
+    uint32_t waits; /* Bits of enum wait_reason. */
+    uint64_t id;    /* The CLIENT ID, unique in the process. */
     struct session session;
     /* Input is either `chunk`, a view into this loop iteration's receive buffer, or `in`, which
      * collects leftovers and requests that arrive in pieces. */
@@ -138,21 +114,12 @@ struct conn {
     struct out_piece *pieces, **pieces_tail; /* Output queued after `sending` and before `out`. */
     size_t pieces_bytes;
     /* When output began to wait for other shards' answers, to share one send; otherwise 0. */
-    uint64_t write_batch_ns;
-    uint64_t out_begin; /* Offset of out.data[0] in the connection's output stream. */
-    struct commit_wait_mark *marks;
-    uint32_t marks_head, marks_count, marks_cap;
-    uint64_t commit_lsn; /* The highest WAL position that any reply so far depends on. */
-    /* While some output is in a commit wait (struct commit_wait_mark), output may be sent only up to
-     * this stream offset. */
-    uint64_t open_end;
-    /* Output from this stream offset on waits for the WALs of other shards (dispatch/commit_wait.c).
-     * FAR_NONE if no output does. */
-    uint64_t far_from;
-    struct far_mark *far_marks, *far_newest;
-    struct conn *far_next;
-    int64_t soft_since_ms; /* When the output exceeded its soft limit; 0 while it is below. */
-    size_t output_fits;    /* How much output may accumulate before memory is checked again. */
+    uint64_t lingers_ns;
+    uint64_t out_begin;        /* Offset of out.data[0] in the connection's output stream. */
+    struct commit_mark *marks; /* The commit waits of the output, oldest first. */
+    uint64_t open_end;         /* With `marks`: the stream offset of the first output that waits. */
+    int64_t soft_since_ms;     /* When the output exceeded its soft limit; 0 while it is below. */
+    size_t output_fits;        /* How much output may accumulate before memory is checked again. */
     /* In a workspace, unread output counts toward the work budget. Outside, `tenant` is 0. */
     struct work_memory unread;
     bool is_over_budget;
@@ -164,51 +131,22 @@ struct conn {
     struct buf held;
     size_t held_bytes;   /* Bytes in `held` that have not yet moved to `out`. */
     uint8_t pends_shard; /* The shard that runs all requests in flight, or PENDS_MIXED. */
-    bool steps; /* Input is parsed in steps, for `pipeline-order strict` (dispatch/dispatch.c). */
-    uint8_t step_kind; /* The enum pends_kind of the current step. */
-    uint32_t due;      /* Number of requests in flight on other shards (dispatch/answer.c). */
-    /* `txns` counts multi-shard transactions and reads in flight, and `txns_global` those that
-     * lock all keys. `multishard_window` limits `txns` (dispatch/multishard.c). `waits` counts
-     * commands that wait for key locks on this shard (dispatch/wait.c). */
-    uint32_t txns, txns_global, multishard_window, waits;
-    /* The value of `commands` for the request that found no memory to lock all keys. */
-    uint64_t alone_refused;
-    /* Optimistic multi-shard reads in flight, oldest first (dispatch/gather.c). */
-    struct gather *gathers, **gathers_tail;
-    uint32_t gathers_count;
-    uint32_t unran; /* Number of placeholders whose requests are not yet known to have run. */
-    /* CONN_WAIT_ORDER ends when `unran` reaches 0, without waiting for the answers. */
-    bool waits_runs;
-    /* An optimistic read is being retried as a transaction, for placeholder redo_pend. */
-    bool redoing;
-    uint32_t redo_pend;
-    bool is_gathered;
-    struct conn *gathered_next;
+    uint32_t due;        /* Number of requests in flight on other shards (dispatch/answer.c). */
     /* Number of requests that other shards sent back without running them. They are resent in
      * order before more input is parsed. */
     uint32_t returned_count;
     uint32_t round;
     size_t far_last;     /* Size of the last large answer from another shard. */
     uint64_t *far_bytes; /* Bytes of large answers received, by shard. NULL until the first one. */
-    struct conn *ready_next, *dirty_next, *next_awaiting_commit, *room_next;
-    uint8_t room_for; /* With CONN_WAIT_ROOM: the `wanted` argument of backpressure__wait(). */
-    /* Links the connections for which conn__settle() runs at the end of this loop iteration. */
-    struct conn *touched_next;
-    /* If this equals worker.batch_id, the connection's remaining requests in the batch are
-     * skipped and parsed again later. */
-    uint64_t skip_batch;
+    /* Links of the worker's lists. A ready connection that has had its turn is linked by
+     * `touched_next`. */
+    struct conn *ready_next, *touched_next, *dirty_next, *commit_next, *queue_next;
+    uint8_t mailbox; /* With WAIT_MAILBOX: the shard whose mailbox is full. */
     /* Input parsed in this loop iteration, which is capped for fairness. */
     uint32_t iteration_bytes, iteration_commands;
-    bool drained; /* Every complete request of the input is in the batch. */
-    /* State for moving to another worker (dispatch/balance.c). `deal` is worker.deal as of the
-     * last assignment. `leaves` is set while the connection is on worker.leaving, and the
-     * leaves_* fields say where it goes and since when. A pinned connection never moves, because
-     * other connections address it by worker and index. */
-    uint32_t deal;
-    bool leaves, pinned;
-    uint8_t leaves_for, leaves_passes;
-    uint64_t leaves_since_ns;
-    struct conn *leaving_next;
+    bool drained;  /* Every complete request of the input is in the batch. */
+    uint32_t deal; /* worker.deal when the connection was last assigned (dispatch/balance.c). */
+    bool pinned;   /* It never moves, because others address it by worker and index. */
     /* When the connection was opened and last active, for CLIENT LIST and timeouts. */
     int64_t created_ms, active_ms;
     const struct cmd_spec *last_spec;
@@ -219,10 +157,7 @@ struct conn {
     /* CONN_INSPECTED is set for a temporary reason, so each request checks whether the flag is
      * still needed. */
     bool inspected_for_now;
-    /* EXEC is running a connection command: element exec_element of the reply at placeholder
-     * exec_pend (dispatch/multi.c). */
-    bool in_exec;
-    uint32_t exec_pend, exec_element;
+    bool in_exec; /* EXEC is running one of its connection commands. */
     uint64_t commands, in_bytes, out_bytes;
     uint64_t monitored; /* The value of `commands` for the last request that MONITOR reported. */
     char peer[64], local[64];
@@ -232,6 +167,27 @@ static inline struct conn *call_conn(const struct call *c)
 {
     return c->conn;
 }
+
+/* ---- Waiting. A request that has to wait holds nothing. It stays in the input, and is parsed
+ * and admitted again when the wait is over. */
+/* Makes c's later requests wait, until conn_resume() is called with each of those reasons. */
+static inline void conn_wait(struct conn *c, uint32_t reasons)
+{
+    c->waits |= reasons;
+}
+/* Like conn_wait(), but the current request has not run and waits too. Returns ADMISSION_WAIT. */
+static inline enum admission conn_postpone(struct conn *c, enum wait_reason reason)
+{
+    c->waits |= reason | WAIT_TURN;
+    if (!(c->flags & CONN_READY)) c->waits &= ~(uint32_t)WAIT_TURN; /* Its turn is over already. */
+    return ADMISSION_WAIT;
+}
+/* True after conn_postpone(), for the rest of the loop iteration. */
+static inline bool conn_is_postponed(const struct conn *c)
+{
+    return c->waits & WAIT_TURN;
+}
+void conn_resume(struct conn *c, uint32_t reasons);
 
 /* Describes how features use a connection. Each module fills in its own fields. */
 struct conn_traits {
@@ -327,30 +283,20 @@ static inline struct reply conn__reply_begin(struct conn *c, size_t *start_out)
 }
 void conn_reply_end(struct conn *c, const struct reply *r, size_t start);
 /* Adds a placeholder for a reply that arrives later, and returns its number. */
-uint32_t conn_pend(struct conn *c, uint32_t parts, struct merge *merge);
+uint32_t conn_pend(struct conn *c);
 /* Returns NULL if that placeholder has left the queue. */
 struct pend *conn_pend_at(struct conn *c, uint32_t number);
 /* Fills a placeholder with its reply, and moves all replies that are now in order to `out`. */
 void conn_answer(struct conn *c, uint32_t number, struct bytes wire);
-/* Notes that a placeholder's request has run, while its answer still waits for a WAL. */
-void conn_ran(struct conn *c, uint32_t number);
 /* If conn_is_next() is true, the placeholder heads the queue and its reply may be written
- * directly to `out`. Then call conn_answered() with the offset at which the reply starts. */
+ * directly to `out`. Then call conn_answered(). */
 bool conn_is_next(struct conn *c, uint32_t number);
-void conn_answered(struct conn *c, size_t start);
-/* Releases the waiting output of w's connections that waited for WAL positions up to lsn. */
-void conn__durable(struct worker *w, uint64_t lsn);
-/* The reply that replaces a waiting reply whose WAL records will not become durable.
- * conn__fail_commit_waits() makes this replacement on all of w's connections. */
+void conn_answered(struct conn *c);
+/* The reply that replaces a waiting reply whose WAL records will not become durable. */
 #define OUTCOME_UNKNOWN                                                                            \
     "-IOERR the log failed while this was being written: its outcome is unknown\r\n"
-void conn__fail_commit_waits(struct worker *w);
-/* Replaces c's waiting replies with OUTCOME_UNKNOWN, whichever WAL they wait for. */
-void conn__fail_output(struct conn *c);
 /* Applies timeouts and shrinks idle buffers, once a second. */
 void conn__cron(struct conn *c, int64_t now_ms);
-/* Clears one of the CONN_WAITS flags, and resumes parsing if no other is set. */
-void conn_unblock(struct conn *c, uint32_t flag);
 
 /* ---- Shutdown of a connection (stop.c) */
 /* During shutdown, once the kernel has all of c's output: sends the FIN, provided that the WALs

@@ -78,8 +78,6 @@ struct node {
      * a call could miss it. */
     _Alignas(64) _Atomic uint32_t asking;
     _Alignas(64) _Atomic uint64_t monitors; /* Mask of the workers that have a client in MONITOR. */
-    /* Issues the tickets that order multi-shard transactions (dispatch/multishard.c). */
-    _Alignas(64) _Atomic uint64_t tickets;
     _Alignas(64) _Atomic uint32_t role_limits; /* Bits of enum role_limit. */
     _Alignas(64) atomic_bool stopping;
     /* During shutdown: the number of workers that have finished their requests, and the number

@@ -25,6 +25,8 @@ static const struct worker_part *const conn_parts[CONN_PARTS_COUNT] = {
 };
 static uint32_t parts_count = PARTS_COUNT;
 struct part_steps part_steps;
+_Atomic uint64_t parts_in_use;
+static_assert(PART_STEPS_MAX <= 64, "each module has a bit of a mask");
 
 void part_join(const struct worker_part *part)
 {
@@ -32,11 +34,7 @@ void part_join(const struct worker_part *part)
     all_parts[parts_count++] = part;
 }
 
-/* Appends module p's hook to the list of that name, if p has the hook. */
-#define LIST(step)                                                                                 \
-    do {                                                                                           \
-        if (p->step != NULL) part_steps.step[n.step++] = p->step;                                  \
-    } while (0)
+#define LIST(hook) part_steps.hook |= (uint64_t)(p->hook != NULL) << i
 
 /* Installs the admission steps that module p supplies. */
 #define TAKE(steps)                                                                                \
@@ -47,10 +45,8 @@ void part_join(const struct worker_part *part)
 
 void parts_list_steps(void)
 {
-    struct {
-        uint32_t iteration_begin, go_on, iteration_end, pending, conn_closed;
-    } n = {0};
-    part_steps = (struct part_steps){.pending = {NULL}};
+    uint32_t closers = 0;
+    part_steps = (struct part_steps){.pending = 0};
     for (uint32_t i = 0; i < parts_count; i++) {
         const struct worker_part *p = all_parts[i];
         TAKE(admit)
@@ -61,7 +57,8 @@ void parts_list_steps(void)
         LIST(go_on);
         LIST(iteration_end);
         LIST(pending);
-        LIST(conn_closed);
+        if (!p->on_demand) part_use((enum part_id)i);
+        if (p->conn_closed != NULL) part_steps.conn_closed[closers++] = p->conn_closed;
     }
 }
 

@@ -8,13 +8,14 @@
  *                                           .conn_closed = leave_channels};
  *   … struct pubsub *p = part_state(w, pubsub); …
  *
- * A pass is one iteration of a worker's event loop. Each pass hook costs one indirect call per
- * iteration. A hook that must be cheaper, or must run at some other point, is a callback that
- * the feature sets only while it needs it (conn.may_send, dispatch_feed). */
+ * Each per-iteration hook costs an indirect call, so a module that most nodes never use is
+ * `on_demand`. A hook that must run at some other point is a callback that the feature sets only
+ * while it needs it (conn.may_send, dispatch_feed). */
 #ifndef MOON_NODE_PART_H
 #define MOON_NODE_PART_H
 
 #include <signal.h>
+#include <stdatomic.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -33,17 +34,21 @@ typedef void part_step(struct worker *w);
 typedef bool part_asks(const struct worker *w);
 typedef void part_conn(struct conn *c);
 
+/* The outcome of admission, or of one of its steps. */
+enum admission {
+    ADMISSION_RUN,     /* The request goes on. */
+    ADMISSION_REFUSED, /* An error was replied, or the connection was closed. */
+    ADMISSION_TAKEN,   /* A module answers the request, for example by forwarding it. */
+    ADMISSION_WAIT,    /* The request is parsed again later; see conn_postpone(). */
+};
 /* The admission steps of a client's request, in order. Each runs only on the condition given,
- * and exactly one module supplies it. A step returns false if the request goes no further,
- * because it was answered, was forwarded, or has to wait (conn.skip_batch). */
+ * and exactly one module supplies it. */
 enum admit_stage {
-    /* Runs with CONN_TXN, and does all admission itself. If it returns true, the request runs as
+    /* Runs with CONN_TXN, and does all admission itself. With ADMISSION_RUN, the request runs as
      * it would outside a TXN. */
     ADMIT_TXN,
-    /* Runs if the registry has no such command. If it returns true, the step has set the
-     * request's spec. */
-    ADMIT_UNKNOWN,
-    ADMIT_ADD_ID,     /* Runs with CMD_NEEDS_ID, before the arity is checked. */
+    ADMIT_UNKNOWN, /* Runs if the registry has no such command, and may set the request's spec. */
+    ADMIT_ADD_ID,  /* Runs with CMD_NEEDS_ID, before the arity is checked. */
     ADMIT_ADD_FIELDS, /* Runs with CMD_NEEDS_FIELDS, before the arity is checked. */
     /* Runs with ACCESS_SCOPED. Later steps see key names with the workspace prefix. */
     ADMIT_WORKSPACE,
@@ -60,7 +65,7 @@ enum admit_stage {
     ADMIT_SLICES, /* Runs if the request is about to run on every shard. */
     ADMIT_STAGES
 };
-typedef bool admit_step(struct conn *c, struct request *rq);
+typedef enum admission admit_step(struct conn *c, struct request *rq);
 /* The admission steps of a command that a script calls. Commands inside EXEC go through
  * CALL_TRACKING only. A step returns NULL, or the error that refuses the command. */
 enum call_stage {
@@ -85,6 +90,8 @@ struct worker_part {
     /* While this is false, the per-iteration hooks and conn_closed are not called. A change takes
      * effect with parts_list_steps(). */
     const bool *only_if;
+    /* If set, the per-iteration hooks are not called before the first part_use(). */
+    bool on_demand;
 
     /* The hooks down to `stop` run on the main thread, in this order. If `init` or `bind`
      * returns false, it has logged the reason and the node does not start. */
@@ -195,25 +202,28 @@ extern const struct worker_part *all_parts[PART_STEPS_MAX]; /* NULL-terminated. 
 #define FOR_PARTS(p, hook)                                                                         \
     for (const struct worker_part *const *at_ = all_parts, *p; (p = *at_) != NULL; at_++)          \
         if (p->hook != NULL)
-/* The frequent hooks, collected from all modules. The per-iteration lists and conn_closed are
- * NULL-terminated. */
+/* The frequent hooks, collected from all modules. For a per-iteration hook it is the mask of the
+ * modules that have it. conn_closed is NULL-terminated. */
 extern struct part_steps {
-    part_step *iteration_begin[PART_STEPS_MAX], *go_on[PART_STEPS_MAX],
-        *iteration_end[PART_STEPS_MAX];
-    part_asks *pending[PART_STEPS_MAX];
+    uint64_t iteration_begin, go_on, iteration_end, pending;
     part_conn *conn_closed[PART_STEPS_MAX];
     admit_step *admit[ADMIT_STAGES];
     call_step *admit_call[CALL_STAGES];
 } part_steps;
-static inline void parts_run(part_step *const *steps, struct worker *w)
+extern _Atomic uint64_t parts_in_use; /* Mask of the modules whose per-iteration hooks run. */
+/* Switches a module's per-iteration hooks on, on all workers and for good. Any thread may call it,
+ * before it gives those hooks work. */
+static inline void part_use(enum part_id id)
 {
-    for (; *steps != NULL; steps++)
-        (*steps)(w);
+    if (!(atomic_load(&parts_in_use) >> id & 1)) atomic_fetch_or(&parts_in_use, UINT64_C(1) << id);
 }
+#define PARTS_RUN(hook, w)                                                                         \
+    for (uint64_t due_ = part_steps.hook & parts_in_use; due_ != 0; due_ &= due_ - 1)              \
+    all_parts[__builtin_ctzll(due_)]->hook(w)
 static inline bool parts_pending(const struct worker *w)
 {
-    for (part_asks *const *asks = part_steps.pending; *asks != NULL; asks++)
-        if ((*asks)(w)) return true;
+    for (uint64_t due = part_steps.pending & parts_in_use; due != 0; due &= due - 1)
+        if (all_parts[__builtin_ctzll(due)]->pending(w)) return true;
     return false;
 }
 bool parts_init(void); /* Runs the `init` hooks. On failure it logs why and returns false. */

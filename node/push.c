@@ -6,7 +6,7 @@
  * all answers that had arrived when it was taken in. So it never overtakes an earlier answer. */
 #include "node/push.h"
 
-#include "node/dispatch/dispatch.h"
+#include "node/dispatch/commit_wait.h"
 
 struct push {
     struct inbox_link link;
@@ -17,7 +17,7 @@ struct push {
     uint8_t body[];
 };
 
-_Atomic uint64_t push_channels, push_prefixes;
+_Atomic uint64_t push_channels;
 
 /* ---- Creating pushes */
 
@@ -26,6 +26,7 @@ static struct push *make(struct worker *w, uint32_t to, push_hear *hear, size_t 
     struct push_work *work = push_work(w);
     struct push *p = mem_alloc(MEM_REPLY, sizeof *p + len);
     *p = (struct push){.hear = hear, .from = w->index, .to = to, .len = len};
+    part_use(PART_push);
     *work->made_tail = p;
     work->made_tail = &p->next;
     size_t bytes = sizeof *p + len;
@@ -49,6 +50,7 @@ void worker_post(uint32_t to, push_hear *hear, struct bytes body)
     *p = (struct push){.hear = hear, .from = to, .to = to, .len = body.len};
     memcpy(p->body, body.data, body.len);
     atomic_fetch_add_explicit(&push_work(w)->ahead, sizeof *p + body.len, memory_order_relaxed);
+    part_use(PART_push);
     inbox_add(&push_work(w)->in, &p->link);
     reactor_wake(&w->shard.reactor);
 }
@@ -109,7 +111,7 @@ void push_publish(struct worker *w)
     struct push *made = work->made;
     work->made = NULL;
     work->made_tail = &work->made;
-    if (made != NULL && !dispatch_hold_pushes(w, made)) push_let_go(w, made);
+    if (made != NULL && !commit_wait_hold_pushes(w, made)) push_let_go(w, made);
     if (work->ready != NULL) send_ready(work);
     w->owes_publish = false;
 }
@@ -166,7 +168,8 @@ static bool pending(const struct worker *w)
             atomic_load_explicit(&work->ahead, memory_order_seq_cst) <= PUSH_AHEAD_BYTES);
 }
 
-const struct worker_part push_part = {.state_bytes = sizeof(struct push_work),
+const struct worker_part push_part = {.on_demand = true,
+                                      .state_bytes = sizeof(struct push_work),
                                       .open = open_part,
                                       .iteration_begin = take_in,
                                       .go_on = deliver,

@@ -42,8 +42,6 @@ void conn_push_here(struct conn *c, struct bytes wire);
 
 /* The number of channels and patterns that have subscribers on this node. pubsub/ maintains it. */
 extern _Atomic uint64_t push_channels;
-/* Likewise the number of key prefixes that clients track with BCAST. */
-extern _Atomic uint64_t push_prefixes;
 
 /* ---- Sending of pushes, which dispatch/ does at the end of a loop iteration */
 struct push;

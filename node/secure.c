@@ -344,6 +344,7 @@ void secure_hear(struct conn *c, struct bytes sealed)
     }
     if (s->early.len == 0) {
         s->next_step = NULL;
+        part_use(PART_secure);
         *all->step_tail = s;
         all->step_tail = &s->next_step;
     }
@@ -424,7 +425,8 @@ static bool conn_may_move(struct conn *c)
     return s->ready && !s->over && !s->waits && !s->ended && s->early.len == 0;
 }
 
-const struct worker_part secure_part = {.state_bytes = sizeof(struct secures),
+const struct worker_part secure_part = {.on_demand = true,
+                                        .state_bytes = sizeof(struct secures),
                                         .open = open_part,
                                         .iteration_begin = take_steps,
                                         .pending = has_steps,

@@ -98,7 +98,7 @@ static uint64_t unsent_replies(struct conn *c)
         count += count_replies(p->bytes.data, p->bytes.len, 0);
     for (uint32_t i = 0; i < c->pends_count; i++) {
         const struct pend *p = conn_pend_at(c, c->pends_head + i);
-        if (p->parts_left > 0)
+        if (!p->is_ready)
             count += p->returned == NULL;
         else if (p->len > 0)
             count += count_replies(c->held.data + p->off, p->len, 0);
@@ -139,7 +139,7 @@ static void hush(struct conn *c, void *ctx)
     if (c->in.len > 0) c->flags |= CONN_UNHEARD;
     /* Ends a blocking command, unless its answer is already on the way. */
     (void)block_let_go(c, bytes_view(NULL, 0));
-    c->flags &= ~(uint32_t)(CONN_WAIT_ORDER | CONN_WAIT_OUTPUT);
+    c->waits &= ~(uint32_t)(WAIT_ORDER | WAIT_OUTPUT);
     conn_close_after_reply(c);
 }
 
@@ -169,7 +169,8 @@ static void refuse_writes(void)
  * would run only once it takes more replies. */
 static void drop_if_returned(struct conn *c, void *ctx)
 {
-    if (c->returned_count > 0 && (c->flags & CONN_SENDING)) give_up_on(c, ctx);
+    if (c->returned_count > 0 && ((c->flags & CONN_SENDING) || (c->waits & WAIT_KEY_LOCK)))
+        give_up_on(c, ctx);
 }
 
 static void drop_returned(struct worker *w)
@@ -191,7 +192,7 @@ static void finish_answers(struct worker *w)
         if (log_refuses(w)) worker__fail_commit_waits(w);
         /* Connections are no longer parsed, so these counts stay at 0 once they reach it. */
         if (w->returned > 0 && has_run_out(w, &patience)) drop_returned(w);
-        bool alone = w->outstanding == 0 && !parts_owe(w);
+        bool alone = w->outstanding == 0 && w->later.len == 0 && !parts_owe(w);
         if (!done && alone && w->returned == 0) {
             done = true;
             atomic_fetch_add_explicit(&node.stop_quiet, 1, memory_order_acq_rel);
@@ -220,7 +221,7 @@ static void finish_parts(struct worker *w)
     worker__log_moved(w);
     if (w->shard.tail.unfinished) worker__fail_commit_waits(w);
     commit_wait_look(w);
-    commit_wait_fail_all(w);
+    commit_wait_fail(w, shards_all());
 }
 
 static void close_log(struct worker *w)

@@ -11,10 +11,11 @@
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/borrow.h"
-#include "node/dispatch/dispatch.h"
+#include "node/dispatch/commit_wait.h"
 #include "node/worker_priv.h"
 #include "shard/base/log.h"
 #include "shard/base/num.h"
+#include "shard/exec/engines.h"
 #include "shard/journal/checkpoint.h"
 #include "shard/script/script.h"
 
@@ -113,10 +114,6 @@ static void run_batches(struct worker *w, struct touched *touched)
         w->batch_id++;
         struct arena_mark mark = arena_mark(&w->args);
         dispatch_take_requests(w);
-        /* Process the transactions' RUN messages after taking in the requests. The sender of a
-         * request may already have seen a transaction's effects on other shards, so its share
-         * here must run first. */
-        multishard_take_posts(w);
         fill_batch(w, touched);
         if (block_noted(w)) block_take(w);
         if (w->batch_count > 0) dispatch_run(w);
@@ -145,10 +142,7 @@ static void wake_shards(uint64_t shards)
 
 static void release(struct worker *w)
 {
-    if (w->awaits_commit == NULL && w->held_head == NULL) return;
-    uint64_t lsn = shard_released(&w->shard);
-    dispatch_durable(w, lsn);
-    conn__durable(w, lsn);
+    if (commit_wait_holds(w)) commit_wait_look(w);
 }
 
 void worker_look_at_cut(struct worker *w)
@@ -220,7 +214,23 @@ __attribute__((noinline)) void worker_see_to_due(struct worker *w)
 {
     if (w->shard.ticks > w->read_ticks + CLOCK_TICKS_MAX) worker_read_clocks(w);
     w->due_ticks = w->read_ticks + CLOCK_TICKS_MAX;
+    if (block_has_kept(w)) block_serve_kept(w);
     if (w->borrowed != 0) borrow_give_back_in_time(w);
+}
+
+void worker_later(struct worker *w, part_step *work)
+{
+    assert(worker_is_held(w));
+    buf_add(&w->later, &work, sizeof work);
+}
+
+COLD static void run_later(struct worker *w)
+{
+    struct buf due = w->later;
+    buf_init(&w->later, MEM_NODE);
+    for (size_t i = 0; i < due.len / sizeof(part_step *); i++)
+        ((part_step **)(void *)due.data)[i](w);
+    buf_free(&due);
 }
 
 static void begin_iteration(struct worker *w)
@@ -242,14 +252,17 @@ static void pass(void *ctx)
     if (shard_has_ready(&w->shard))
         /* Another thread made keys ready here, or the WAL was full earlier. */
         shard_serve_waiters(&w->shard);
-    parts_run(part_steps.iteration_begin, w);
+    if (unlikely(w->shard.has_roused_engine)) engines_wake_roused(&w->shard);
+    PARTS_RUN(iteration_begin, w);
     dispatch_take_answers(w);
-    dispatch_retry_room(w);
-    parts_run(part_steps.go_on, w);
+    if (unlikely(w->queue.first != NULL)) dispatch_resume_queue(w);
+    PARTS_RUN(go_on, w);
     if (unlikely(inbox_pending(&w->sockets))) listen_take_assigned(w);
     run_batches(w, &touched);
     block_end_batches(w);
-    parts_run(part_steps.iteration_end, w);
+    if (unlikely(w->later.len > 0)) run_later(w);
+    PARTS_RUN(iteration_end, w);
+    borrow__give_back(w);
     /* Connections still on the ready list ran out of time. Their leftover input must be saved
      * too. */
     for (struct conn *c = w->ready_head; c != NULL; c = c->ready_next)
@@ -260,7 +273,7 @@ static void pass(void *ctx)
     settle(w, unreached.head);
     settle(w, touched.head);
     shard_end_iteration(&w->shard);
-    if (unlikely(w->far_commit_waits != NULL)) commit_wait_look_at_output(w);
+    release(w);
     dispatch_publish(w);
     flush_dirty(w);
     w->shard.reactor.is_patient = w->conns_count == 0 && !w->shard.awaits_commit;
@@ -270,7 +283,9 @@ static bool pending(void *ctx)
 {
     struct worker *w = ctx;
     return w->ready_head != NULL || dispatch_pending(w) || hold_is_wanted(w) ||
-           inbox_pending(&w->sockets) || shard_cut_moved(&w->shard) || parts_pending(w);
+           inbox_pending(&w->sockets) || shard_cut_moved(&w->shard) || w->later.len > 0 ||
+           w->shard.has_roused_engine || (commit_wait_holds(w) && commit_wait_pending(w)) ||
+           parts_pending(w);
 }
 
 static bool expecting(void *ctx)
@@ -307,8 +322,7 @@ static void on_overflow(void *ctx)
 
 void worker__fail_commit_waits(struct worker *w)
 {
-    dispatch_fail_commit_waits(w);
-    conn__fail_commit_waits(w);
+    commit_wait_fail(w, shard_bit(w->index));
     /* The errors are sent in the next iteration, so make sure that one comes soon. */
     io_wake(w->shard.io);
 }
@@ -359,6 +373,8 @@ static void on_refuse(void *ctx, bool on, enum rc rc)
 
 /* ---- Upkeep, once a second */
 
+#define PART_REPLY_KEEP_BYTES (64u << 10)
+
 static void sample_ops(struct worker *w, int64_t now_ms)
 {
     struct ops_sample *o = &w->ops;
@@ -397,10 +413,9 @@ static void cron(struct timer *t)
               (reactor_mono_ms(&w->shard.reactor) + 1500) / 1000 * 1000);
     if (unlikely(atomic_load_explicit(&node.cron_paused, memory_order_relaxed))) return;
     sample_ops(w, now_ms);
-    stamps_rest(w->shard.stamps);
     rest_mailboxes(w);
     worker_each_conn(w, cron_conn, &now_ms);
-    buf_shrink(&w->part_reply, JOINED_KEEP_BYTES);
+    buf_shrink(&w->part_reply, PART_REPLY_KEEP_BYTES);
     flush_dirty(w);
     FOR_PARTS(p, cron)
     p->cron(w, now_ms);
@@ -414,8 +429,9 @@ struct worker *worker_new(uint32_t index)
     memset(w, 0, sizeof *w);
     w->index = index;
     w->ready_tail = &w->ready_head;
-    w->room_tail = w->room_front = &w->room;
-    w->held_tail = &w->held_head;
+    w->queue.tail = w->queue.front = &w->queue.first;
+    w->held_pushes_tail = &w->held_pushes;
+    buf_init(&w->later, MEM_NODE);
     w->batch = mem_alloc(MEM_CONN, BATCH_MAX * sizeof *w->batch);
     arena_init(&w->args);
     buf_init(&w->part_reply, MEM_REPLY);

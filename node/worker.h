@@ -15,7 +15,6 @@
 #include "node/part.h"
 #include "shard/exec/block.h"
 #include "shard/exec/cross.h"
-#include "shard/exec/multishard.h"
 #include "shard/rt/mailbox.h"
 
 /* Runs the next statement for the index i of each shard in the mask. */
@@ -27,7 +26,8 @@
  * records of this many requests still fit in the CPU cache. */
 #define BATCH_MAX 128u
 
-struct held_answer;
+struct held_pushes;
+struct leaving;
 struct slotmap;
 
 /* One worker's link to another. Requests and answers use separate rings. An answer always finds
@@ -64,13 +64,7 @@ struct queued { /* One request of a batch. */
         struct { /* For a request from another worker: where the answer goes. */
             uint64_t conn_id;
             uint64_t taken;
-            uint32_t conn_index, pend, part, round;
-            /* Set if the message asks for key locks for this shard's share of a multi-shard
-             * transaction. rq.argc is then 0. */
-            struct tx_part *part_here;
-            /* Hashes and slots of all keys, for an optimistic read (dispatch/gather.c).
-             * Otherwise the pointers are NULL. */
-            struct exec_known known;
+            uint32_t conn_index, pend, round;
             uint32_t from;
             uint16_t user;
             uint8_t proto;
@@ -88,39 +82,12 @@ static inline struct for_conn asker_of(const struct queued *q)
         .id = q->conn_id, .index = q->conn_index, .home = (uint16_t)q->from, .user = q->user};
 }
 
-/* Sized for the keys in flight of 50 pipelines, each with 16 MGETs of 10 keys. */
-#define MULTISHARD_KEY_CHAINS 8192u
-/* A worker's state for multi-shard transactions (dispatch/multishard.c). */
-struct multishard_work {
-    struct tx_shard shard;
-    /* Transactions coordinated here that wait to begin a round, which is one attempt to lock
-     * their keys on all their shards. */
-    struct multishard *retry, **retry_tail;
-    /* Number of transactions coordinated here, and of local clients' commands that wait for key
-     * locks. */
-    uint32_t open, waits;
-    size_t bytes; /* Memory of the transactions and optimistic reads coordinated here. */
-    /* The barrier transaction that has all keys locked for this worker, or NULL. */
-    struct multishard *alone;
-    uint32_t alone_iterations;
-    /* Mask of the workers that must be woken because this worker has added to their `posts`. */
-    uint64_t posted;
-    struct buf joined;     /* Scratch buffer for merging the shards' answers into one reply. */
-    struct conn *gathered; /* Connections with optimistic reads to validate (dispatch/gather.c). */
-    uint64_t gathers, redone; /* Optimistic reads started, and those retried as transactions. */
-    struct open_key *keys[MULTISHARD_KEY_CHAINS];
-    /* Messages from any worker that tell a transaction's share on this shard (struct tx_part) to
-     * run or to cancel. */
-    _Alignas(64) struct inbox posts;
-};
-
 /* The run tokens that a worker has taken for one command (dispatch/hold.h). */
 struct hold {
     bool on;
-    /* Masks of the held shards: those whose threads were asleep in the kernel, and those whose
-     * threads pause between two commands. */
-    uint64_t asleep, paused;
+    uint64_t shards; /* Mask of the held shards, apart from the worker's own. */
     uint64_t mono_ns;
+    uint64_t until_ticks; /* When a wait for tokens is given up. */
     /* Statistics, which other threads read with stat_get(). `commands` and `barriers` count
      * holds. `extra_ticks` is the time in command holds, multiplied by the number of shards
      * beyond the first. `waited_ticks` is the time spent waiting for tokens. */
@@ -142,9 +109,18 @@ struct script_work {
     _Atomic uint64_t held_up_ns;
 };
 
+/* The connections that wait for one of WAITS_IN_QUEUE, longest wait first
+ * (dispatch/backpressure.c). */
+struct wait_queue {
+    struct conn *first, **tail;
+    struct conn **front; /* The point after those that made no progress in this iteration. */
+    uint64_t mailboxes;  /* Mask of the shards in whose mailboxes they wait for space. */
+    bool log;            /* Some connection waits for the WAL to catch up. */
+    struct unlock_wait locks;
+};
+
 struct worker {
     struct shard shard;
-    struct multishard_work txn;
     uint32_t index;
     pthread_t thread;
     struct peer peers[SHARDS_MAX];
@@ -157,12 +133,12 @@ struct worker {
     };
     /* Mask of the shards whose run tokens we have borrowed (dispatch/borrow.h). */
     uint64_t borrowed;
+    /* Mask of the borrowed or held shards whose threads pause between two commands. The threads
+     * of the others are in the kernel. */
+    uint64_t paused;
     uint64_t borrowed_ticks; /* clock_ticks() when we borrowed the first of those shards. */
     uint64_t borrows;        /* Tokens borrowed so far. Other threads read it with stat_get(). */
-    /* Number of times that a shard refused a transaction's key locks, so that it had to try
-     * again. Other threads read it with stat_get(). */
-    uint64_t refused;
-    bool owes_publish;  /* There are answers or pushes that have not been published. */
+    bool owes_publish;       /* There are answers or pushes that have not been published. */
     bool pushes_behind; /* Undelivered pushes exceed PUSH_AHEAD_BYTES, so writes wait (push.h). */
     /* Backpressure after a transaction left another shard's WAL lagging: writes wait until
      * replies up to this position of our own WAL may leave. 0 if no transaction did. */
@@ -176,21 +152,15 @@ struct worker {
     uint32_t *conns_free, conns_free_count; /* Stack of free indexes in `conns`. */
     struct conn *ready_head, **ready_tail;
     struct conn *dirty;
-    struct conn *awaits_commit;
-    /* Connections whose output waits for the WALs of other shards (dispatch/commit_wait.c). */
-    struct conn *far_commit_waits;
-    struct conn *leaving; /* Connections that may move to another worker (dispatch/balance.c). */
+    struct conn *awaits_commit; /* Connections whose output waits for WALs. */
+    struct held_pushes *held_pushes, **held_pushes_tail; /* Pushes that wait for this WAL. */
+    struct leaving *leaving; /* Connections that may move to another worker (dispatch/balance.c). */
     uint64_t moved; /* Connections moved away so far. Other threads read it with stat_get(). */
     /* The rebalancing round. A connection with a different conn.deal is reassigned. */
     uint32_t deal;
     struct inbox sockets; /* Sockets that worker 0 has accepted for this worker (listen.c). */
-    struct conn *room, **room_tail; /* Connections with CONN_WAIT_ROOM, longest wait first. */
-    /* The point in `room` after the connections that made no progress in this iteration. */
-    struct conn **room_front;
-    /* Masks of the shards in whose mailboxes connections wait for space: for a plain request,
-     * and for a transaction. */
-    uint64_t room_shards, room_txns;
-    bool room_log; /* Some connection waits for the WAL to catch up. */
+    struct wait_queue queue;
+    struct buf later; /* The functions that worker_later() was given. */
     struct queued *batch;
     uint32_t batch_count;
     uint64_t batch_id;
@@ -207,7 +177,6 @@ struct worker {
     struct for_conn running_for;
     struct arena args;     /* Holds the argv arrays of the batch. */
     struct buf part_reply; /* Scratch buffer in which an answer to a peer is written. */
-    struct held_answer *held_head, **held_tail; /* Answers that wait for the WAL. */
     struct timer cron;
     struct hold hold;
     struct script_work script;
@@ -265,6 +234,9 @@ static inline void worker_due_by(struct worker *w, uint64_t ticks)
     if (ticks < w->due_ticks) w->due_ticks = ticks;
 }
 
+/* Calls `work` at the end of one of w's next loop iterations, where it may begin a barrier. */
+void worker_later(struct worker *w, part_step *work);
+
 /* Returns the worker that this thread runs, or NULL on other threads. */
 struct worker *worker_self(void);
 
@@ -278,7 +250,7 @@ static inline bool worker_is_self(const struct worker *w)
  * ones. */
 static inline uint64_t worker_holds(const struct worker *w)
 {
-    return shard_bit(w->index) | w->borrowed | w->hold.asleep | w->hold.paused;
+    return shard_bit(w->index) | w->borrowed | w->hold.shards;
 }
 /* True if this thread has w's run token. */
 static inline bool worker_is_held(const struct worker *w)
@@ -331,7 +303,7 @@ void worker_ask(struct call *c, uint32_t to, ask_begin *begin, everywhere_join *
 void worker_answer(struct worker *w, struct everywhere *ask);
 /* Like worker_ask(), on all workers. `join` receives what each worker wrote to
  * worker_answer_out() before it answered. An answer that may show data that is not yet durable
- * uses worker_answer_on_commit(), which waits for position lsn of the worker's WAL (0 for none). */
+ * uses worker_answer_on_commit(). The reply then waits for position lsn of that WAL, unless it is 0. */
 void worker_ask_all(struct call *c, ask_begin *begin, everywhere_join *join, void *arg);
 struct buf *worker_answer_out(struct worker *w, struct everywhere *ask);
 /* Adds this worker's time to the duration of the command that asked. Call it before answering. */

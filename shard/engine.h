@@ -87,6 +87,26 @@ struct engine_answer {
  * client has gone c->conn is NULL and the reply is muted: then there is nobody to ask for. */
 typedef void engine_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count);
 
+struct shard;
+/* What the node needs to know of an engine that keeps indexes of keys, so that its queries see
+ * transactions whole. At most one engine has these. A `query` is one of its requests to all shards. */
+struct engine_indexes {
+    bool (*is_query)(const struct cmd_spec *spec);
+    /* Returns how many documents have changed on the shard since the last call. */
+    uint64_t (*take_changed)(struct shard *s);
+    bool (*reads_key)(struct shard *s, const struct request *query, struct bytes key);
+    bool (*reads_engine_keys)(const struct request *query);
+    /* True if the query would first have to wait until its index is built on that shard. */
+    bool (*is_building)(struct shard *s, const struct request *query);
+    /* True if the request deletes so many keys that it should run in slices. `slice` then runs in
+     * its place on all shards, until `unfinished_slices` stays as it is. Any thread may ask
+     * `has_many`. */
+    bool (*deletes_keys)(const struct request *rq);
+    bool (*has_many)(const struct shard *s);
+    void (*slice)(struct exec *x);
+    uint64_t (*unfinished_slices)(void);
+};
+
 struct engine {
     const char *name; /* as in INFO: its section, and the start of its fields' names */
     uint8_t id; /* in every WAL record: 1 … ENGINE_ID_MAX, never reused. 0 is the keyspace */
@@ -144,6 +164,7 @@ struct engine {
     bool (*work)(struct engine_state *e, uint32_t budget_us);
     /* A slice of this shard's part of an answer (engine_ask); true: call again. */
     bool (*answer)(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
+    const struct engine_indexes *indexes; /* NULL: it keeps none */
     bool answers_borrowed; /* The thread that asks may run the first slice of a sleeping shard. */
     /* For work that a node does once, not on each shard. If `plan_new` returns a plan, each round of answers follows a call of
      * `answer` with `plans` on one shard. After a round, `plan_again` says whether to discard its parts and run another. These

@@ -657,7 +657,23 @@ bool search_may_repeat(const struct cmd_spec *spec)
 
 static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
+static bool is_query(const struct cmd_spec *spec)
+{
+    return spec->preset == PRESET_SEARCH;
+}
+
+static const struct engine_indexes indexes = {.is_query = is_query,
+                                              .take_changed = search_take_changed,
+                                              .reads_key = search_reads_key,
+                                              .reads_engine_keys = search_follows_graphs,
+                                              .is_building = search_is_building,
+                                              .deletes_keys = search_drops_keys,
+                                              .has_many = search_may_have_many,
+                                              .slice = search_run_drop_slice,
+                                              .unfinished_slices = search_unfinished_slices};
+
 const struct engine search_engine = {
+    .indexes = &indexes,
     .name = "search",
     .id = ENGINE_ID(search),
     .init = search__init,

@@ -24,7 +24,7 @@ static bool may_forget(const struct history *h, const struct db_key *key)
 {
     const struct shard *s = h->shard;
     return history_may_log(h) && !shard_keeps_keys(s->shared) &&
-           (sched_is_empty(&s->sched) || !sched_holds(&s->sched, key->hash)) &&
+           (!key_locks_any(&s->locks) || !key_locks_has(&s->locks, key->hash)) &&
            engine_reserve(h->host, key->name.len);
 }
 

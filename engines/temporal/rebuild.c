@@ -13,7 +13,6 @@ static struct shard *sandbox_of(struct history *h)
     s->by_opcode = h->shard->by_opcode;
     s->opcodes = h->shard->opcodes;
     s->ks = keyspace_new(1);
-    s->stamps = mem_zalloc(MEM_ENGINE, sizeof *s->stamps);
     arena_init(&s->scratch);
     return s;
 }
@@ -24,7 +23,6 @@ void history_free_sandbox(struct history *h)
     if (s == NULL) return;
     keyspace_free(s->ks);
     arena_free(&s->scratch);
-    mem_free(MEM_ENGINE, s->stamps, sizeof *s->stamps);
     mem_free_aligned(MEM_ENGINE, s, _Alignof(struct shard), sizeof *s);
     h->sandbox = NULL;
 }

@@ -87,7 +87,7 @@ static bool push_all(const struct overlay *o, const struct cmd_spec *spec)
                              .argc = p->argc,
                              .wire_bytes = (uint32_t)p->bytes,
                              .key = p->key->key};
-        shard_run_admitted(o->shard, &rq, o->shard->run.now_ms, &reply, false);
+        shard_run_admitted(o->shard, &rq, &reply);
     }
     return !reply.errored;
 }

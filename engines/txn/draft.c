@@ -86,7 +86,7 @@ struct txn_key *draft__key(struct draft *d, const struct db_key *key, struct rep
 struct record *draft__stored(const struct txn_key *k)
 {
     struct shard *s = k->overlay->shard;
-    bool exists = shard_has_any(s, s->run.now_ms, k->key.db, &k->key.name, 1, 1);
+    bool exists = shard_has_key(s, &k->key);
     return exists ? db_find(s->ks, &k->key) : NULL;
 }
 
@@ -122,11 +122,12 @@ static void free_key(struct engine_state *e, struct txn_key *k)
     mem_free(MEM_EXEC, k, sizeof *k + k->key.name.len);
 }
 
-bool draft_each_slot(const struct draft *d, bool (*each)(void *ctx, uint16_t slot), void *ctx)
+bool draft_each_key(const struct draft *d, bool (*each)(void *ctx, const struct db_key *key),
+                    void *ctx)
 {
     EACH_SHARD (i, d->shards)
         for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next)
-            if (!each(ctx, k->key.slot)) return false;
+            if (!each(ctx, &k->key)) return false;
     return true;
 }
 

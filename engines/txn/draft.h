@@ -75,8 +75,9 @@ MUST_CHECK bool draft_show_documents(struct draft *d, const struct request *rq,
                                      struct reply *reply);
 void draft_withdraw_documents(const struct draft *d, const struct request *rq);
 
-/* Visits the slots of its keys until `each` says false, and returns that. No shard is held. */
-bool draft_each_slot(const struct draft *d, bool (*each)(void *ctx, uint16_t slot), void *ctx);
+/* Visits its keys until `each` says false, and returns that. No shard is held. */
+bool draft_each_key(const struct draft *d, bool (*each)(void *ctx, const struct db_key *key),
+                    void *ctx);
 /* What the commit would add. A partial copy counts whole, so the bytes may be some too many. */
 void draft_growth(const struct draft *d, int64_t *keys_out, int64_t *bytes_out);
 /* False: the error was replied. */

@@ -92,7 +92,6 @@ static struct sandbox *sandbox_new(struct shard *origin)
     s->origin = origin;
     s->shared = &b->shared;
     s->ks = keyspace_new(DATABASES_MAX);
-    s->stamps = mem_zalloc(MEM_EXEC, sizeof *s->stamps);
     s->slab = origin->slab;
     s->index = origin->index;
     s->count = origin->count;
@@ -113,7 +112,6 @@ static struct sandbox *sandbox_new(struct shard *origin)
 void sandbox__free(struct sandbox *b)
 {
     keyspace_free(b->shard.ks);
-    mem_free(MEM_EXEC, b->shard.stamps, sizeof *b->shard.stamps);
     arena_free(&b->shard.scratch);
     mem_free(MEM_EXEC, b, sizeof *b);
 }

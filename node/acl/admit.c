@@ -25,31 +25,19 @@ static const char *forbids_sent(struct conn *c, const struct request *rq)
     return forbids(c, c->session.user, rq, c->flags & CONN_MULTI ? ACL_MULTI : ACL_TOPLEVEL);
 }
 
-/* Returns true if the connection is already in its user's workspace (the rule workspace=id).
- * Otherwise it binds the connection and has the request dispatched again, or refuses the
- * request. */
-static bool is_in_own_workspace(struct conn *c, const struct request *rq)
-{
-    struct bytes scope = acl_workspace(c->session.user);
-    if (scope_holds(scope, workspace_scope(c)) || (rq->spec->flags & CMD_NO_AUTH)) return true;
-    const char *error = workspace_bind(c, scope);
-    if (error != NULL)
-        dispatch_refuse(c, rq, error);
-    else
-        c->skip_batch = c->worker->batch_id;
-    return false;
-}
-
-static bool is_allowed(struct conn *c, struct request *rq)
+static enum admission is_allowed(struct conn *c, struct request *rq)
 {
     /* The default user may have become passwordless since the connection was opened. */
     if (!c->session.authenticated) acl_begin_session(&c->session);
-    if (!is_in_own_workspace(c, rq)) return false;
+    /* With the rule workspace=id the connection is bound first, and the request admitted again. */
+    struct bytes scope = acl_workspace(c->session.user);
+    if (!scope_holds(scope, workspace_scope(c)) && !(rq->spec->flags & CMD_NO_AUTH)) {
+        const char *refusal = workspace_bind(c, scope);
+        return refusal != NULL ? dispatch_refuse(c, rq, refusal) : conn_postpone(c, WAIT_TURN);
+    }
     rq->key.db = c->session.db;
     const char *error = forbids_sent(c, rq);
-    if (error == NULL) return true;
-    dispatch_refuse(c, rq, error);
-    return false;
+    return error == NULL ? ADMISSION_RUN : dispatch_refuse(c, rq, error);
 }
 
 static uint16_t user_of_script(const struct worker *w)

@@ -19,7 +19,7 @@ void client_flags(const struct conn *c, char flags[static CLIENT_FLAGS_MAX])
                  {t.subscriber, 'P'},
                  {c->flags & CONN_MULTI, 'x'},
                  {c->flags & CONN_TXN, 'X'},
-                 {block_shown(c) || (c->flags & CONN_WAIT_PAUSE), 'b'},
+                 {block_shown(c) || (c->waits & WAIT_PAUSE), 'b'},
                  {t.tracks, 't'},
                  {t.tracking_broken, 'R'},
                  {t.tracks_prefixes, 'B'},

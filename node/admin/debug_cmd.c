@@ -3,6 +3,8 @@
 #include <stdio.h>
 
 #include "node/commands.h"
+#include "node/dispatch/barrier.h"
+#include "node/dispatch/dispatch.h"
 #include "node/text.h"
 #include "node/worker.h"
 #include "shard/base/crc.h"
@@ -202,6 +204,26 @@ static void run_set_disable_deny_scripts(struct call *c)
     set_switch(c, &node.shared.scripts_call_all);
 }
 
+static void run_lock_key(struct call *c)
+{
+    struct db_key key = db_key(0, c->argv[2]);
+    struct shard *s = &node.workers[slot_shard(key.slot, node.shards)]->shard;
+    bool locks = bytes_is(c->argv[3], "1");
+    if (!locks && !bytes_is(c->argv[3], "0")) {
+        reply_error(c->reply, ERR_SYNTAX);
+        return;
+    }
+    if (!barrier_begin(call_conn(c)->worker)) {
+        reply_error(c->reply, STOPS_ERROR);
+        return;
+    }
+    bool is_locked = key_locks_kinds(&s->locks, key.hash) >> LOCK_CLAIM & 1;
+    if (locks && !is_locked) key_locks_add(&s->locks, key.hash, LOCK_CLAIM);
+    if (!locks && is_locked) shard_unlock_key(s, key.hash, LOCK_CLAIM);
+    barrier_end();
+    reply_ok(c->reply);
+}
+
 #define DEBUG_ROW                                                                                  \
     .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED,                   \
     .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0"
@@ -212,6 +234,7 @@ static void run_set_disable_deny_scripts(struct call *c)
 // clang-format off
 static const struct cmd_spec subs[] = {
     {.name = "DIGEST", .run_conn = run_digest, .arity = 2, DEBUG_ASKS, .preset = PRESET_ADMIN, .complexity = "O(N), N the number of elements of all values", .summary = "Returns a signature of all keys.", .syntax = ""},
+    {.name = "LOCK-KEY", .run_conn = run_lock_key, .arity = 4, DEBUG_ROW, .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Locks or unlocks a key. Requests that name a locked key wait.", .syntax = "name <0 | 1>"},
     {.name = "PAUSE-CRON", .run_conn = run_pause_cron, .arity = 3, DEBUG_ROW, .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .complexity = "O(1)", .summary = "Pauses or resumes the node's periodic tasks.", .syntax = "<0 | 1>"},
     {.name = "PROTOCOL", .run_conn = run_protocol, .arity = 3, DEBUG_ROW, .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .complexity = "O(1)", .summary = "Replies with a value of a type of the protocol.", .syntax = "type"},
     {.name = "SET-DISABLE-DENY-SCRIPTS", .run_conn = run_set_disable_deny_scripts, .arity = 3, DEBUG_ROW, .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .complexity = "O(1)", .summary = "Allows or forbids scripts to call commands that are normally denied to them.", .syntax = "<0 | 1>"},

@@ -139,16 +139,16 @@ static void run_discardall(struct call *call)
 
 /* ---- HIMPORT SET */
 
-static bool add_fields(struct conn *c, struct request *rq)
+static enum admission add_fields(struct conn *c, struct request *rq)
 {
     struct arena *arena = &c->worker->args;
     struct bytes list;
-    if (rq->argc < 4 || !find_list(c, rq->argv[3], &list)) return true;
+    if (rq->argc < 4 || !find_list(c, rq->argv[3], &list)) return ADMISSION_RUN;
     struct bytes *argv = arena_alloc(arena, rq->argc * sizeof *argv);
     rq->argv = memcpy(argv, rq->argv, rq->argc * sizeof *argv);
     argv[3] = bytes_view(memcpy(arena_alloc(arena, list.len), list.data, list.len), list.len);
     rq->wire_bytes += (uint32_t)list.len;
-    return true;
+    return ADMISSION_RUN;
 }
 
 /* Builds the hash from a field list and the command's values. On NULL it has replied with an

@@ -47,16 +47,15 @@ static bool may_write(struct conn *c, const struct request *rq)
     return writes;
 }
 
-bool pause_admits(struct conn *c, struct request *rq)
+enum admission pause_admits(struct conn *c, struct request *rq)
 {
-    if (!pause_on()) return true;
-    if (!atomic_load_explicit(&all, memory_order_relaxed) && !may_write(c, rq)) return true;
-    if (conn_traits(c).replica) return true;
-    c->flags |= CONN_WAIT_PAUSE;
-    c->skip_batch = c->worker->batch_id;
+    if (!pause_on()) return ADMISSION_RUN;
+    if (!atomic_load_explicit(&all, memory_order_relaxed) && !may_write(c, rq))
+        return ADMISSION_RUN;
+    if (conn_traits(c).replica) return ADMISSION_RUN;
     if (c->part[CONN_PART(pause)] == NULL) node_count_blocked(1, false);
     c->part[CONN_PART(pause)] = c;
-    return false;
+    return conn_postpone(c, WAIT_PAUSE);
 }
 
 static void forget(struct conn *c)
@@ -70,7 +69,7 @@ static void let_go(struct conn *c, void *unused)
     (void)unused;
     if (c->part[CONN_PART(pause)] == NULL) return;
     forget(c);
-    conn_unblock(c, CONN_WAIT_PAUSE);
+    conn_resume(c, WAIT_PAUSE);
 }
 
 /* ---- starting and ending a pause */

@@ -96,7 +96,7 @@ void shards_info(struct info_writer *w, const struct info_sums *t)
         info_fmt(
             w, name,
             "keys=%llu,clients=%u,commands=%llu,turns=%llu,sleeps=%llu,wakes=%llu,spin_usec=%llu,"
-            "lends=%llu,refused=%llu,optimistic_reads=%llu,optimistic_retries=%llu,"
+            "lends=%llu,refused=0,optimistic_reads=0,optimistic_retries=0,"
             "pass_p99_usec=%.1f,pass_max_usec=%.1f,pass_p999_usec=%.1f,passes_measured=%llu,"
             "holds=%llu,hold_extra_usec=%llu,hold_wait_usec=%llu,barriers=%llu,roam_usec=%llu,"
             "script_restarts=%llu,clients_moved=%llu",
@@ -105,9 +105,7 @@ void shards_info(struct info_writer *w, const struct info_sums *t)
             (unsigned long long)stat_get(&r->turns), (unsigned long long)stat_get(&r->sleeps),
             (unsigned long long)stat_get(&r->wakes_sent),
             (unsigned long long)stat_get(&r->spin_ns) / 1000,
-            (unsigned long long)stat_get(&s->borrows), (unsigned long long)stat_get(&s->refused),
-            (unsigned long long)stat_get(&s->txn.gathers),
-            (unsigned long long)stat_get(&s->txn.redone),
+            (unsigned long long)stat_get(&s->borrows),
             (double)stat_percentile(&iteration_cpu, 99) / 1000, (double)iteration_cpu.max_ns / 1000,
             (double)stat_percentile(&iteration_cpu, 99.9) / 1000,
             (unsigned long long)iteration_cpu.count, count_of(&s->hold.commands),

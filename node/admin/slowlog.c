@@ -208,6 +208,7 @@ static void keep(struct worker *w, const struct request *rq, enum slowlog_kind k
                  uint64_t amount)
 {
     struct slow_note *n = note_new(rq, kind, amount);
+    part_use(PART_slowlog);
     n->of = w->running_for;
     if (kind == SLOWLOG_SLOW && spans_opts.endpoint[0] != 0) n->span = span_new(w, rq, amount);
     if (w->running != NULL || n->of.id == 0)
@@ -279,7 +280,8 @@ static void close_part(struct worker *w)
         slowlog_clear(w, kind);
 }
 
-const struct worker_part slowlog_part = {.state_bytes = sizeof(struct slowlog),
+const struct worker_part slowlog_part = {.on_demand = true,
+                                         .state_bytes = sizeof(struct slowlog),
                                          .start = spans_start,
                                          .stop = spans_stop,
                                          .open = open_part,

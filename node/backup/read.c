@@ -210,6 +210,7 @@ static void begin(struct worker *w, struct everywhere *ask, void *job)
     struct backup_work *work = part_state(w, backup);
     j->worker = w;
     j->ask = ask;
+    part_use(PART_backup);
     j->set = backup_enter_log(w);
     if (j->set != NULL && work->count < AT_ONCE_MAX && give_to_reader(j)) {
         work->count++;
@@ -272,7 +273,8 @@ static bool init(void)
     return true;
 }
 
-const struct worker_part backup_part = {.state_bytes = sizeof(struct backup_work),
+const struct worker_part backup_part = {.on_demand = true,
+                                        .state_bytes = sizeof(struct backup_work),
                                         .run_tool = recovery_run,
                                         .init = init,
                                         .go_on = go_on,

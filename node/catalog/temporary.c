@@ -53,6 +53,7 @@ static void send_command(const char *name, struct bytes argument, const char *op
 static void on_link(void *unused)
 {
     (void)unused;
+    part_use(PART_temporary);
     sweep.has_news = true;
 }
 
@@ -138,5 +139,8 @@ static void close_files(struct worker *w)
     if (w->index == 0) end_round();
 }
 
-const struct worker_part temporary_part = {
-    .go_on = go_on, .pending = pending, .cron = cron, .close_files = close_files};
+const struct worker_part temporary_part = {.on_demand = true,
+                                           .go_on = go_on,
+                                           .pending = pending,
+                                           .cron = cron,
+                                           .close_files = close_files};

@@ -251,6 +251,7 @@ static void arrives(struct worker *w, struct everywhere *ask, void *change)
     c->ask = ask;
     *changes.tail = c;
     changes.tail = &c->next;
+    part_use(PART_udf);
     changes.has_news = true;
 }
 
@@ -269,7 +270,7 @@ static void close_part(struct worker *w)
 }
 
 const struct worker_part udf_part = {
-    .init = init, .go_on = go_on, .pending = pending, .close = close_part};
+    .on_demand = true, .init = init, .go_on = go_on, .pending = pending, .close = close_part};
 
 /* ---- the commands, on the connection's worker */
 

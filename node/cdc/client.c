@@ -240,20 +240,20 @@ void cdc_ask(struct call *call, const struct cdc_request *rq)
     }
     if (rq->verb == CDC_SUBSCRIBE) k->subscribed = call->spec;
     if (rq->verb == CDC_SUBSCRIBE) k->advances = rq->start == CDC_FROM_SLOT;
-    k->pend = conn_pend(c, 1, NULL);
+    k->pend = conn_pend(c);
     k->asked_by = call->spec;
     k->asked = submit(c, rq);
-    c->flags |= CONN_WAIT_ORDER;
+    conn_wait(c, WAIT_ORDER);
     if (rq->block_ms < 0) return;
     /* This flag shows the client as blocked, and lets a disconnect be noticed. */
-    c->flags |= CONN_WAIT_PAUSE;
+    conn_wait(c, WAIT_PAUSE);
     node_count_blocked(1, rq->block_ms > 0);
 }
 
 static void stop_waiting(struct client *k)
 {
     if (k->asked != NULL && k->asked->rq.block_ms >= 0) {
-        k->conn->flags &= ~(uint32_t)CONN_WAIT_PAUSE;
+        conn_resume(k->conn, WAIT_PAUSE);
         node_count_blocked(-1, k->asked->rq.block_ms > 0);
     }
     abandon(&k->asked);

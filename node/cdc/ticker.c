@@ -223,11 +223,11 @@ static bool may_tick(const struct worker *w)
            w->stage == WORKER_RUNS && flow_office() == ticker.office;
 }
 
-static void when_alone(struct worker *w, bool alone)
+static void tick_now(struct worker *w)
 {
     ticker.asked = false;
     ticker.news = true;
-    if (!alone || !may_tick(w) || !barrier_begin(w)) return;
+    if (!may_tick(w) || !barrier_begin(w)) return;
     make_tick(w);
     barrier_end();
     for (uint32_t i = 1; i < node.shards; i++)
@@ -292,7 +292,7 @@ void ticker_pass(struct worker *w)
     cdc_group_unlock();
     if (due && !ticker.asked && ticker.office != 0 && may_tick(w)) {
         ticker.asked = true;
-        multishard_when_alone(w, when_alone);
+        worker_later(w, tick_now);
     }
     uint64_t next_ms =
         ticker.made_ms + TICK_MS > now_ms ? ticker.made_ms + TICK_MS - now_ms : TICK_MS;

@@ -83,7 +83,7 @@ bool cluster_data_fits(void);
  * worker 0. */
 extern _Atomic uint64_t cluster_map_version;
 /* Checks a request in cluster mode (w->map is set). Returns false if it may not run now: either
- * `reply` has the error or redirection, or the request was postponed (c->skip_batch). */
+ * `reply` has the error or redirection, or the request was postponed (conn_postpone()). */
 bool cluster_admits(struct conn *c, const struct request *rq, struct reply *reply);
 /* Checks a command that a script calls against the limits of cluster mode, such as having only
  * database 0. Returns the error, or NULL if it may run. */

@@ -120,10 +120,10 @@ static const char *enable(struct worker *w, char *why, size_t why_bytes)
     return NULL;
 }
 
-static void when_alone(struct worker *w, bool alone)
+static void pause_and_enable(struct worker *w)
 {
-    if (!alone || node.stopping || !barrier_begin(w)) {
-        finish(node.stopping ? "the node stops" : "there is no memory for it");
+    if (node.stopping || !barrier_begin(w)) {
+        finish("the node stops");
         return;
     }
     const char *error = enable(w, under_way->error, sizeof under_way->error);
@@ -137,7 +137,7 @@ static void slots_taken(struct ctl_call *call, const struct ctl_result *result)
 {
     (void)call;
     if (result->outcome == CTL_APPLIED)
-        multishard_when_alone(node.workers[0], when_alone);
+        worker_later(node.workers[0], pause_and_enable);
     else
         finish(result->text);
 }
@@ -159,7 +159,7 @@ static void take_slots(struct worker *w, struct ctl *solo)
     }
     under_way->call.done = slots_taken;
     if (take.ranges_count == 0)
-        multishard_when_alone(w, when_alone);
+        worker_later(w, pause_and_enable);
     else if (ctl_propose(solo, &under_way->call, TOPO_SLOT_ASSIGN, &take, &why))
         ctl_run(solo);
     else

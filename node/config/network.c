@@ -138,6 +138,11 @@ static bool check_socket_group(struct bytes text, const char **error_out)
     return getgrnam(name) != NULL;
 }
 
+static void apply_clients_limit(void)
+{
+    (void)client_evict_configure();
+}
+
 static void apply_bulk(void)
 {
     atomic_store_explicit(&node.shared.string_bytes_max, config.proto_max_bulk_len,
@@ -160,7 +165,7 @@ static const struct directive rows[] = {
     TEXT("requirepass", config.requirepass, "", LIVE, .sensitive = true, .shared = true),
     SIZE("client-query-buffer-limit", config.client_query_buffer_limit, "1073741824", 1 << 20, INT64_MAX, LIVE),
     {.name = "client-output-buffer-limit", .type = CONFIG_LIST, LIVE, .preset = "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60", .parse = parse_output_limit, .print = print_output_limit, .repeats = true},
-    SIZE("maxmemory-clients", client_evict_opts.limit, "0", -100, INT64_MAX, LIVE, .percent = true),
+    SIZE("maxmemory-clients", client_evict_opts.limit, "0", -100, INT64_MAX, LIVE, .percent = true, .applied = apply_clients_limit),
     SIZE("proto-max-bulk-len", config.proto_max_bulk_len, "536870912", 1 << 20, STRING_BYTES_MAX, LIVE, .applied = apply_bulk),
     NUMBER("client-default-resp", "2", 2, 3, TOLD("clients ask for RESP3 by HELLO 3")),
     NUMBER("max-new-connections-per-cycle", "10", 1, 1000, NONE),

@@ -84,12 +84,13 @@ static void refuse_unknown(struct conn *c, const struct request *rq)
         reply_unknown(c, rq);
 }
 
-void dispatch_refuse(struct conn *c, const struct request *rq, const char *error)
+enum admission dispatch_refuse(struct conn *c, const struct request *rq, const char *error)
 {
     if (rq->spec->run_conn == multi__exec)
         multi__refuse_exec(c, strncmp(error, "ERR ", 4) == 0 ? error + 4 : error);
     else
         dispatch__reply_error(c, error);
+    return ADMISSION_REFUSED;
 }
 
 /* ---- Running the admission steps that the modules supply */
@@ -102,19 +103,26 @@ const char *admit_call(const struct request *rq, bool wrote)
     return error;
 }
 
-bool admit_inspect(struct conn *c, struct request *rq)
+/* Runs a step if its condition holds, and returns from the caller unless the request goes on. */
+#define STEP(condition, stage)                                                                     \
+    do {                                                                                           \
+        enum admission outcome_ = unlikely(condition) ? admit_at(stage, c, rq) : ADMISSION_RUN;    \
+        if (outcome_ != ADMISSION_RUN) return outcome_;                                            \
+    } while (0)
+
+enum admission admit_inspect(struct conn *c, struct request *rq)
 {
     for (enum admit_stage stage = ADMIT_SUBSCRIBED; stage <= ADMIT_MONITOR; stage++)
-        if (!admit_passes(stage, c, rq)) return false;
+        STEP(true, stage);
     if (c->inspected_for_now) conn_review(c);
-    return true;
+    return ADMISSION_RUN;
 }
 
-bool admit_locally(struct conn *c, struct request *rq)
+enum admission admit_locally(struct conn *c, struct request *rq)
 {
-    if (role_is_limited() && !admit_passes(ADMIT_ROLE, c, rq)) return false;
-    if (unlikely(c->flags & CONN_OFFLOADS) && !admit_passes(ADMIT_OFFLOAD, c, rq)) return false;
-    return likely(!(c->flags & CONN_INSPECTED)) || admit_inspect(c, rq);
+    STEP(role_is_limited(), ADMIT_ROLE);
+    STEP(c->flags & CONN_OFFLOADS, ADMIT_OFFLOAD);
+    return likely(!(c->flags & CONN_INSPECTED)) ? ADMISSION_RUN : admit_inspect(c, rq);
 }
 
 /* True for a well-formed request from an unrestricted user, on a primary outside a cluster. */
@@ -122,11 +130,6 @@ HOT_INLINE bool is_plain(const struct worker *w, const struct conn *c, const str
 {
     return rq->spec != NULL && admit__is_open(w, c) && spec_fits_arity(rq->spec, rq->argc) &&
            !(rq->spec->flags & (CMD_PROTECTED | CMD_NEEDS_ID | CMD_NEEDS_FIELDS));
-}
-
-bool admit__is_free(const struct worker *w, const struct conn *c, const struct request *rq)
-{
-    return is_plain(w, c, rq) && (c->flags & (CONN_OFFLOADS | CONN_LOADED)) != CONN_OFFLOADS;
 }
 
 /* True if another node has checked the arity and then appended a workspace's prefix as an extra
@@ -137,46 +140,42 @@ static bool was_rewritten(const struct conn *c, const struct request *rq)
            (int64_t)rq->argc == rq->spec->arity + 1;
 }
 
-__attribute__((noinline)) static bool check_all(struct worker *w, struct conn *c,
-                                                struct request *rq)
+__attribute__((noinline)) static enum admission check_all(struct worker *w, struct conn *c,
+                                                          struct request *rq)
 {
-    if (unlikely(rq->spec == NULL) && !admit_passes(ADMIT_UNKNOWN, c, rq)) {
-        refuse_unknown(c, rq);
-        return false;
-    }
+    STEP(rq->spec == NULL, ADMIT_UNKNOWN);
     const struct cmd_spec *spec = rq->spec;
+    if (unlikely(spec == NULL)) {
+        refuse_unknown(c, rq);
+        return ADMISSION_REFUSED;
+    }
     /* As in Redis, the protection is checked before the subcommand's arity. A bare "DEBUG" gets
      * the arity error from any client. */
-    if (unlikely(spec->flags & (CMD_PROTECTED | CMD_NEEDS_ID)) && rq->argc > 1) {
-        if (spec->flags & CMD_NEEDS_ID) {
-            if (!admit_passes(ADMIT_ADD_ID, c, rq)) return false;
-        } else if (!may_debug(c)) {
-            dispatch__reply_error(c, NO_DEBUG);
-            return false;
-        }
-    }
-    if (unlikely(spec->flags & CMD_NEEDS_FIELDS) && !admit_passes(ADMIT_ADD_FIELDS, c, rq))
-        return false;
+    STEP((spec->flags & CMD_NEEDS_ID) && rq->argc > 1, ADMIT_ADD_ID);
+    if (unlikely(spec->flags & CMD_PROTECTED) && rq->argc > 1 && !may_debug(c))
+        return dispatch_refuse(c, rq, NO_DEBUG);
+    STEP(spec->flags & CMD_NEEDS_FIELDS, ADMIT_ADD_FIELDS);
     if (unlikely(!spec_fits_arity(rq->spec, rq->argc)) && !was_rewritten(c, rq)) {
         reply_arity(c, spec);
-        return false;
+        return ADMISSION_REFUSED;
     }
     if (unlikely(spec->subs != NULL && spec->run_conn == NULL)) {
         reply_unknown_sub(c, rq);
-        return false;
+        return ADMISSION_REFUSED;
     }
-    if (unlikely(c->session.access & ACCESS_SCOPED) && !admit_passes(ADMIT_WORKSPACE, c, rq))
-        return false;
-    if (unlikely(!acl_may_all(c->session.user)) && !admit_passes(ADMIT_RIGHTS, c, rq)) return false;
-    if (node_is_busy() && !busy_admits(c, rq)) return false;
-    return w->map != NULL ? admit_passes(ADMIT_ROUTE, c, rq) : admit_locally(c, rq);
+    STEP(c->session.access & ACCESS_SCOPED, ADMIT_WORKSPACE);
+    STEP(!acl_may_all(c->session.user), ADMIT_RIGHTS);
+    if (node_is_busy() && !busy_admits(c, rq)) return ADMISSION_REFUSED;
+    return w->map != NULL ? admit_at(ADMIT_ROUTE, c, rq) : admit_locally(c, rq);
 }
 
-bool admit__request(struct worker *w, struct conn *c, struct request *rq)
+enum admission admit__request(struct worker *w, struct conn *c, struct request *rq)
 {
     assert_slow(worker_is_self(w) && c->worker == w && rq->argc > 0);
     if (likely(is_plain(w, c, rq) && rq->spec->subs == NULL &&
                !(c->flags & (CONN_INSPECTED | CONN_OFFLOADS))))
-        return true;
-    return check_all(w, c, rq);
+        return ADMISSION_RUN;
+    enum admission outcome = check_all(w, c, rq);
+    assert_slow((outcome == ADMISSION_WAIT) == conn_is_postponed(c) || (c->flags & CONN_CLOSING));
+    return outcome;
 }

@@ -5,12 +5,8 @@
 
 #include "node/worker.h"
 
-/* Admits a request of c, which is then run or queued in MULTI. Returns false if it goes no
- * further: it was refused, forwarded or made to wait, or c is closing. */
-bool admit__request(struct worker *w, struct conn *c, struct request *rq);
-/* True if the request needs no admission step, apart from those of CONN_INSPECTED. It may then
- * be batched with the request before it. */
-bool admit__is_free(const struct worker *w, const struct conn *c, const struct request *rq);
+/* Admits a request of c. With ADMISSION_RUN it is then run, or queued in MULTI. */
+enum admission admit__request(struct worker *w, struct conn *c, struct request *rq);
 /* True for an unrestricted user on a primary outside a cluster. Unless c has CONN_INSPECTED or
  * CONN_OFFLOADS, its simple calls (spec_is_simple()) then need no admission. */
 static inline bool admit__is_open(const struct worker *w, const struct conn *c)
@@ -24,9 +20,15 @@ const char *admit_call(const struct request *rq, bool wrote);
  * admit_inspect() runs only the steps of CONN_INSPECTED. */
 admit_step admit_locally, admit_inspect;
 
-static inline bool admit_passes(enum admit_stage stage, struct conn *c, struct request *rq)
+static inline enum admission admit_at(enum admit_stage stage, struct conn *c, struct request *rq)
 {
     return part_steps.admit[stage](c, rq);
+}
+
+/* Returns the outcome for a request that a check has either postponed or refused. */
+static inline enum admission admit_stopped(const struct conn *c)
+{
+    return conn_is_postponed(c) ? ADMISSION_WAIT : ADMISSION_REFUSED;
 }
 
 #endif

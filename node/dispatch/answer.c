@@ -13,12 +13,9 @@
  * and the data between shards is bounded even if the client does not read. With small answers
  * this costs two numbers per message.
  *
- * A shard whose WAL falls behind within a batch sends writes back in the same way. */
-#include "node/config/config.h"
-#include "node/dispatch/block.h"
-#include "node/dispatch/multishard_priv.h"
-#include "node/push.h"
-#include "shard/base/planted.h"
+ * A shard sends a request back in the same way if its key is locked, or if it is a write and the
+ * WAL has fallen behind within the batch. */
+#include "node/dispatch/dispatch_priv.h"
 
 /* Smaller answers are not counted, because the limit on unanswered messages already bounds them. */
 #define COUNTED_BYTES_MIN 4096u
@@ -77,8 +74,10 @@ static void count_answer(struct peer *p, const struct queued *q, size_t len)
     p->over++;
 }
 
-void answer__took_block(struct worker *w, const struct queued *q)
+/* Credits a large request's block back to its sender, which may then send the next. */
+static void took_block(struct worker *w, const struct queued *q)
 {
+    assert_slow(q->block != NULL);
     struct peer *theirs = &node.workers[q->from]->peers[w->index];
     assert(atomic_load(&theirs->block_bytes) >= q->block_bytes);
     atomic_fetch_sub_explicit(&theirs->block_bytes, q->block_bytes, memory_order_seq_cst);
@@ -86,24 +85,27 @@ void answer__took_block(struct worker *w, const struct queued *q)
     w->in_touch |= shard_bit(q->from);
 }
 
-static void give_back(struct worker *w, const struct queued *q)
+/* Sends the request back, and likewise the connection's later requests of the same round. */
+COLD static void give_back(struct worker *w, const struct queued *q, struct shard *locked)
 {
-    assert(q->conn == NULL && q->known.hashes == NULL && q->rq.argc > 0);
-    if (q->block != NULL) answer__took_block(w, q);
+    assert_slow(q->conn == NULL && q->rq.argc > 0);
+    struct peer *p = &w->peers[q->from];
+    struct flow *f = flow_of(p, q);
+    p->over += !f->over;
+    f->over = f->gives_back = true;
+    f->round = q->round;
+    if (q->block != NULL) took_block(w, q);
     size_t bytes = q->block != NULL ? 0 : message__args_bytes(q->rq.argv, q->rq.argc);
     struct returned *r = mem_alloc(MEM_REPLY, sizeof *r + bytes);
     *r = (struct returned){.shard = w->index,
                            .inline_bytes = (uint32_t)bytes,
-                           .m = {.kind = q->block != NULL ? MSG_BLOCK : MSG_REQUEST,
+                           .m = {.kind = MSG_REQUEST,
                                  .db = q->rq.key.db,
                                  .proto = q->proto,
                                  .access = q->rq.access,
                                  .argc = q->rq.argc,
-                                 .conn_index = q->conn_index,
                                  .pend = q->pend,
-                                 .part = q->part,
                                  .wire_bytes = q->rq.wire_bytes,
-                                 .conn_id = q->conn_id,
                                  .hash = q->rq.key.hash,
                                  .spec = q->rq.spec,
                                  .block = q->block,
@@ -114,96 +116,42 @@ static void give_back(struct worker *w, const struct queued *q)
     struct msg_answer a = {.conn_id = q->conn_id,
                            .conn_index = q->conn_index,
                            .pend = q->pend,
-                           .part = q->part,
-                           .kind = ANSWER_RETURNED,
-                           .block = (uint8_t *)r,
-                           .block_bytes = sizeof *r + bytes};
+                           .kind = locked != NULL ? ANSWER_LOCKED : ANSWER_RETURNED,
+                           .unlocks = locked != NULL ? shard_await_unlock(locked, q->from) : 0,
+                           .block = (uint8_t *)r};
     answer__push(w, q->from, &a, bytes_view(NULL, 0));
 }
 
-bool answer__gave_back(struct worker *w, const struct queued *q)
+static bool is_over_limit(struct peer *p, const struct queued *q)
 {
-    struct peer *p = &w->peers[q->from];
-    if (q->conn_index >= p->flows_cap) return false;
+    if (likely(p->over == 0) || q->conn_index >= p->flows_cap) return false;
     struct flow *f = &p->flows[q->conn_index];
     if (f->conn_id != q->conn_id || !f->over) return false;
-    assert(p->over > 0);
-    if (f->gives_back ? f->round == q->round : f->sent > q->taken + AHEAD_BYTES) {
-        f->gives_back = true;
-        f->round = q->round;
-        give_back(w, q);
-        return true;
-    }
+    if (f->gives_back ? f->round == q->round : f->sent > q->taken + AHEAD_BYTES) return true;
     f->over = f->gives_back = false;
     p->over--;
     return false;
 }
 
-void answer__give_back_round(struct worker *w, const struct queued *q)
+/* True if the WAL has fallen behind within this batch. Short requests such as COPY or scripts may
+ * log much. Each connection's first request still runs, so that a pipeline of such writes cannot
+ * starve other clients. */
+static bool outruns_log(const struct worker *w, const struct queued *q)
 {
-    struct peer *p = &w->peers[q->from];
-    struct flow *f = flow_of(p, q);
-    p->over += !f->over;
-    f->over = f->gives_back = true;
-    f->round = q->round;
-    give_back(w, q);
+    if (likely(!w->shard.awaits_commit) || !(q->rq.spec->flags & MAY_WRITE) || q == w->batch)
+        return false;
+    return q[-1].conn == NULL && q[-1].conn_id == q->conn_id && journal_behind(w->shard.journal);
 }
 
-bool answer__gives_back(const struct worker *w, uint32_t from, uint32_t conn_index,
-                        uint64_t conn_id, uint32_t round)
+bool answer__gave_back(struct worker *w, const struct queued *q)
 {
-    const struct peer *p = &w->peers[from];
-    if (conn_index >= p->flows_cap) return false;
-    const struct flow *f = &p->flows[conn_index];
-    return f->conn_id == conn_id && f->over && f->gives_back && f->round == round;
-}
-
-static void hold_answer(struct worker *w, uint32_t to, const struct msg_answer *a, uint64_t lsn)
-{
-    assert_slow(w->shard.waits && lsn > 0 && *w->held_tail == NULL);
-    struct held_answer *h = mem_alloc(MEM_REPLY, sizeof *h);
-    *h = (struct held_answer){.lsn = lsn, .to = to, .answer = *a};
-    *w->held_tail = h;
-    w->held_tail = &h->next;
-}
-
-/* True if the last command read or wrote data that is not yet safe in the WAL. */
-static bool must_hold(const struct worker *w)
-{
-    return unlikely(w->shard.waits) && w->shard.commit_lsn > shard_released(&w->shard);
-}
-
-bool answer__hold_served(struct worker *w, uint32_t to, struct blocked *b)
-{
-    assert(worker_is_held(w));
-    if (!must_hold(w)) return false;
-    struct msg_answer a = {.kind = ANSWER_SERVED, .served = b};
-    hold_answer(w, to, &a, w->shard.commit_lsn);
+    struct shard *locked = NULL;
+    if (likely(!is_over_limit(&w->peers[q->from], q) && !outruns_log(w, q))) {
+        if (!key_locks_any(&w->shard.locks) || (locked = locks__met(w, &q->rq)) == NULL)
+            return false;
+    }
+    give_back(w, q, locked);
     return true;
-}
-
-/* The pushes were made in this loop iteration, so the WAL's current end covers their causes. */
-bool dispatch_hold_pushes(struct worker *w, struct push *list)
-{
-    assert_slow(worker_is_held(w));
-    uint64_t lsn = shard_commit_lsn(&w->shard);
-    if (likely(!w->shard.waits) || lsn <= shard_released(&w->shard)) return false;
-    struct msg_answer a = {.kind = ANSWER_PUSHES, .pushes = list};
-    hold_answer(w, w->index, &a, lsn);
-    return true;
-}
-
-static void let_go(struct worker *w, const struct held_answer *h)
-{
-    assert_slow(h->answer.kind != ANSWER_RETURNED && h->answer.kind != ANSWER_RAN);
-    if (unlikely(h->answer.kind == ANSWER_SERVED))
-        block__answer(w, h->answer.served);
-    else if (unlikely(h->answer.kind == ANSWER_PUSHES))
-        push_let_go(w, h->answer.pushes);
-    else if (h->answer.kind == ANSWER_EVERYWHERE)
-        worker_answer(w, h->answer.everywhere);
-    else
-        answer__push(w, h->to, &h->answer, bytes_view(NULL, 0));
 }
 
 static bool fits_ring(const struct worker *w, uint32_t to, const struct msg_answer *a)
@@ -213,158 +161,43 @@ static bool fits_ring(const struct worker *w, uint32_t to, const struct msg_answ
            mailbox_has_spare(w->peers[to].answers_out, sizeof *a + a->len);
 }
 
-/* Tells the connection that its request has run. Under `appendfsync always` the answer waits for
- * the disk, but the connection's next request only has to wait for the run. If the ring has no
- * spare space for this message, the next request waits for the answer instead. */
-static void tell_ran(struct worker *w, const struct queued *q)
-{
-    struct msg_answer a = {
-        .conn_id = q->conn_id, .conn_index = q->conn_index, .pend = q->pend, .kind = ANSWER_RAN};
-    if (config.strict_order && mailbox_has_spare(w->peers[q->from].answers_out, sizeof a))
-        answer__push(w, q->from, &a, bytes_view(NULL, 0));
-}
-
-void answer__send(struct worker *w, const struct queued *q, struct buf *out)
+void answer__send(struct worker *w, const struct queued *q)
 {
     assert_slow(q->conn == NULL && q->from != w->index);
+    struct buf *out = &w->part_reply;
     struct msg_answer a = {.conn_id = q->conn_id,
                            .conn_index = q->conn_index,
                            .pend = q->pend,
-                           .part = q->part,
-                           .kind = q->known.hashes != NULL ? ANSWER_GATHER : ANSWER_REPLY,
-                           .len = out->len};
-    if (unlikely(out->len >= COUNTED_BYTES_MIN) && a.kind == ANSWER_REPLY) {
-        a.counted = out->len;
-        count_answer(&w->peers[q->from], q, out->len);
-    }
-    bool held = must_hold(w);
-    if (held || !fits_ring(w, q->from, &a)) {
-        a.block = out->data != NULL ? out->data : mem_alloc(MEM_REPLY, 1);
-        a.block_bytes = out->data != NULL ? out->cap : 1;
+                           .len = out->len,
+                           .lsn = commit_wait_needed(&w->shard, w->shard.commit_lsn)};
+    if (unlikely(out->len >= COUNTED_BYTES_MIN)) count_answer(&w->peers[q->from], q, out->len);
+    if (!fits_ring(w, q->from, &a)) {
+        a.block = out->data;
+        a.block_bytes = out->cap;
         buf_init(out, MEM_REPLY);
     }
-    if (held && a.kind == ANSWER_REPLY) tell_ran(w, q);
-    if (held)
-        hold_answer(w, q->from, &a, w->shard.commit_lsn);
-    else
-        answer__push(w, q->from, &a, buf_bytes(out));
+    answer__push(w, q->from, &a, buf_bytes(out));
     out->len = 0;
-}
-
-void answer__part(struct worker *w, uint32_t to, struct multishard *t, uint64_t lsn)
-{
-    assert_slow(to != w->index && to < node.shards);
-    struct msg_answer a = {.kind = ANSWER_TXN, .part = w->index, .txn = t};
-    if (unlikely(w->shard.waits) && lsn > shard_released(&w->shard))
-        hold_answer(w, to, &a, lsn);
-    else
-        answer__push(w, to, &a, bytes_view(NULL, 0));
-}
-
-void worker_answer_on_commit(struct worker *w, struct everywhere *e, uint64_t lsn)
-{
-    assert(worker_is_held(w));
-    struct msg_answer a = {.kind = ANSWER_EVERYWHERE, .everywhere = e};
-    if (unlikely(w->shard.waits) && lsn > shard_released(&w->shard))
-        hold_answer(w, e->asker, &a, lsn);
-    else
-        worker_answer(w, e);
-}
-
-/* Unlinks a held answer before it is sent. Sending it may repeat a search, which appends to this
- * list. */
-static struct held_answer take_held(struct worker *w, struct held_answer **link)
-{
-    struct held_answer h = **link;
-    mem_free(MEM_REPLY, *link, sizeof h);
-    *link = h.next;
-    if (h.next == NULL) w->held_tail = link;
-    return h;
-}
-
-void dispatch_durable(struct worker *w, uint64_t lsn)
-{
-    assert_slow(worker_is_held(w));
-    for (struct held_answer **link = &w->held_head; *link != NULL;) {
-        if ((*link)->lsn > lsn) {
-            link = &(*link)->next;
-            continue;
-        }
-        struct held_answer h = take_held(w, link), **end = w->held_tail;
-        let_go(w, &h);
-        if (planted(REPEAT_DROPPED)) *(w->held_tail = end) = NULL;
-    }
-}
-
-static void fail_answer(struct worker *w, const struct held_answer *h, struct bytes error)
-{
-    struct msg_answer a = h->answer;
-    if (a.kind == ANSWER_SERVED) {
-        block__fail(a.served, error);
-        block__answer(w, a.served);
-        return;
-    }
-    if (a.kind == ANSWER_PUSHES) {
-        push_let_go(w, a.pushes);
-        return;
-    }
-    if (a.kind == ANSWER_EVERYWHERE) {
-        atomic_store_explicit(&a.everywhere->unknown, true, memory_order_relaxed);
-        worker_answer(w, a.everywhere);
-        return;
-    }
-    if (a.kind == ANSWER_TXN) {
-        multishard__outcome_unknown(a.txn, w->index);
-        answer__push(w, h->to, &a, bytes_view(NULL, 0));
-        return;
-    }
-    mem_free(MEM_REPLY, a.block, a.block_bytes);
-    a.block = NULL;
-    if (a.kind == ANSWER_GATHER) error = gather__failed(error);
-    a.len = error.len;
-    answer__push(w, h->to, &a, error);
-}
-
-void dispatch_fail_commit_waits(struct worker *w)
-{
-    assert(worker_is_held(w));
-    static const char text[] = OUTCOME_UNKNOWN;
-    while (w->held_head != NULL) {
-        struct held_answer h = take_held(w, &w->held_head);
-        fail_answer(w, &h, bytes_view(text, sizeof text - 1));
-    }
+    if (likely(q->block == NULL)) return;
+    mem_free(MEM_REPLY, q->block, q->block_bytes);
+    took_block(w, q);
 }
 
 /* ---- Receiving answers, on the connection's worker */
 
-void dispatch_drop_returned(struct returned *list)
+void answer__drop_returned(struct returned *r)
 {
-    while (list != NULL) {
-        struct returned *r = list;
-        list = r->next;
-        if (r->m.block != NULL) mem_free(MEM_REPLY, r->m.block, r->m.block_bytes);
-        mem_free(MEM_REPLY, r, sizeof *r + r->inline_bytes);
-    }
+    if (r->m.block != NULL) mem_free(MEM_REPLY, r->m.block, r->m.block_bytes);
+    mem_free(MEM_REPLY, r, sizeof *r + r->inline_bytes);
 }
 
-static void send_returned(struct worker *w, struct conn *c, struct returned *r)
+static void send_returned(struct conn *c, struct returned *r)
 {
-    assert(c->returned_count > 0 && w->returned >= c->returned_count);
-    struct peer *p = &w->peers[r->shard];
-    struct msg_request *m = mailbox_reserve(p->requests_out, sizeof *m + r->inline_bytes);
-    assert(m != NULL); /* The caller has checked for space. */
-    memcpy(m, &r->m, sizeof *m + r->inline_bytes);
-    m->round = c->round;
-    m->taken = c->far_bytes != NULL ? c->far_bytes[r->shard] : 0;
-    message__push(w, p, sizeof *m + r->inline_bytes);
+    assert(c->returned_count > 0 && c->worker->returned >= c->returned_count);
+    memcpy(message__send(c, r->shard, &r->m, r->inline_bytes), r + 1, r->inline_bytes);
     mem_free(MEM_REPLY, r, sizeof *r + r->inline_bytes);
-    if (m->block != NULL)
-        atomic_fetch_add_explicit(&p->block_bytes, m->block_bytes, memory_order_relaxed);
-    p->outstanding++;
-    w->outstanding++;
-    c->due++;
     c->returned_count--;
-    w->returned--;
+    c->worker->returned--;
 }
 
 /* Resends returned requests, oldest first. It sends as many as fit if their answers are the size
@@ -378,25 +211,23 @@ static void send_round(struct worker *w, struct conn *c)
     for (uint32_t i = 0; c->returned_count > 0; i++) {
         struct pend *p = conn_pend_at(c, c->pends_head + i);
         assert(p != NULL);
-        while (p->returned != NULL) {
-            struct returned *r = p->returned;
-            if (c->due > 0 && c->due >= may) return;
-            if (!backpressure__has(w, r->shard)) {
-                backpressure__wait(w, c, r->shard);
-                return;
-            }
-            p->returned = r->next;
-            send_returned(w, c, r);
+        if (p->returned == NULL) continue;
+        if (c->due > 0 && c->due >= may) return;
+        if (!backpressure__has(w, p->returned->shard)) {
+            backpressure__wait(c, WAIT_MAILBOX, p->returned->shard);
+            return;
         }
+        send_returned(c, p->returned);
+        p->returned = NULL;
     }
 }
 
 void dispatch_resend(struct conn *c)
 {
-    if (c->returned_count == 0 || c->due > 0) return;
+    if (c->returned_count == 0 || c->due > 0 || (c->waits & WAITS_IN_QUEUE)) return;
     if (!conn_takes_output(c)) return;
     send_round(c->worker, c);
-    if (c->returned_count == 0) conn_unblock(c, CONN_WAIT_OUTPUT);
+    if (c->returned_count == 0) conn_resume(c, WAIT_OUTPUT);
 }
 
 static void count_taken(struct conn *c, uint32_t from, uint64_t bytes)
@@ -407,66 +238,41 @@ static void count_taken(struct conn *c, uint32_t from, uint64_t bytes)
     c->far_last = bytes;
 }
 
-static void keep_returned(struct conn *c, struct pend *p, struct returned *r)
+static void keep_returned(struct conn *c, const struct msg_answer *a)
 {
-    assert(r->m.conn_id == c->id && p == conn_pend_at(c, r->m.pend));
-    r->next = p->returned;
-    p->returned = r;
+    assert_slow(conn_pend_at(c, a->pend)->returned == NULL);
+    conn_pend_at(c, a->pend)->returned = (struct returned *)(void *)a->block;
     c->returned_count++;
     c->worker->returned++;
-    c->flags |= CONN_WAIT_OUTPUT;
+    conn_wait(c, WAIT_OUTPUT);
+    if (a->kind == ANSWER_LOCKED) backpressure__wait(c, WAIT_KEY_LOCK, a->unlocks);
 }
 
-/* Delivers an answer to its connection. Returns true if a->block was taken over. */
-static bool answer_conn(struct worker *w, uint32_t from, const struct msg_answer *a,
-                        struct bytes wire)
+static void take_reply(struct conn *c, uint32_t from, const struct msg_answer *a)
 {
-    struct conn *c = dispatch__conn(w, a->conn_index, a->conn_id);
-    if (c == NULL) return false;
-    struct pend *p = conn_pend_at(c, a->pend);
-    assert(p != NULL); /* An open connection keeps a placeholder until it is answered. */
-    bool kept = a->kind == ANSWER_RETURNED;
-    assert_slow(c->due > 0);
-    c->due--;
-    if (unlikely(a->counted > 0)) count_taken(c, from, a->counted);
-    if (unlikely(a->kind == ANSWER_RETURNED))
-        keep_returned(c, p, (struct returned *)(void *)a->block);
-    else if (a->kind == ANSWER_GATHER)
-        kept = gather__part(w, c, p->gather, from, a);
-    else if (p->merge != NULL)
-        merge__part(c, a->pend, p->merge, a->part, wire);
-    else if (unlikely(p->join != NULL))
-        multi__join(c, a->pend, wire);
-    else
-        conn_answer(c, a->pend, wire);
-    /* conn_flush() delayed the output for this answer. */
-    if (c->due == 0 && c->out.len > 0) conn__dirty(c);
-    if (unlikely(c->returned_count > 0)) dispatch_resend(c);
-    return kept;
-}
-
-static void take_ran(struct worker *w, const struct msg_answer *a)
-{
-    struct conn *c = dispatch__conn(w, a->conn_index, a->conn_id);
-    if (c != NULL) conn_ran(c, a->pend);
+    assert_slow(from != c->worker->index);
+    const uint8_t *reply = a->block != NULL ? a->block : (const uint8_t *)(a + 1);
+    if (unlikely(a->len >= COUNTED_BYTES_MIN)) count_taken(c, from, a->len);
+    if (unlikely(a->lsn != 0)) commit_wait_begin(c, c->out.len, from, a->lsn);
+    conn_answer(c, a->pend, bytes_view(reply, a->len));
 }
 
 static void take_answer(struct worker *w, uint32_t from, const struct msg_answer *a)
 {
-    if (unlikely(a->kind == ANSWER_EVERYWHERE)) {
-        everywhere__part_done(w, a->everywhere);
-        return;
+    struct conn *c = dispatch__conn(w, a->conn_index, a->conn_id);
+    if (c != NULL) {
+        assert(c->due > 0 && conn_pend_at(c, a->pend) != NULL);
+        c->due--;
+        if (likely(a->kind == ANSWER_REPLY))
+            take_reply(c, from, a);
+        else
+            keep_returned(c, a);
+        /* conn_flush() delayed the output for this answer. */
+        if (c->due == 0 && c->out.len > 0) conn__dirty(c);
+        if (unlikely(c->returned_count > 0)) dispatch_resend(c);
     }
-    if (a->kind == ANSWER_TXN) {
-        multishard__answered(w, a->txn);
-        return;
-    }
-    const uint8_t *reply = a->block != NULL ? a->block : (const uint8_t *)(a + 1);
-    if (answer_conn(w, from, a, bytes_view(reply, a->len))) return;
-    if (unlikely(a->kind == ANSWER_RETURNED))
-        dispatch_drop_returned((struct returned *)(void *)a->block);
-    else if (a->block != NULL)
-        mem_free(MEM_REPLY, a->block, a->block_bytes);
+    if (a->kind == ANSWER_REPLY && a->block != NULL) mem_free(MEM_REPLY, a->block, a->block_bytes);
+    if (a->kind != ANSWER_REPLY && c == NULL) answer__drop_returned((void *)a->block);
 }
 
 void dispatch_take_answers(struct worker *w)
@@ -479,19 +285,15 @@ void dispatch_take_answers(struct worker *w)
         bool any = false;
         while (mailbox_next(p->answers_in, &message, &bytes)) {
             const struct msg_answer *a = message;
-            any = true;
-            if (unlikely(a->kind == ANSWER_RAN)) {
-                take_ran(w, a);
-                continue;
-            }
             assert_slow(p->outstanding > 0 && w->outstanding >= p->outstanding);
+            any = true;
             p->outstanding--;
             w->outstanding--;
-            take_answer(w, s, a);
+            if (unlikely(a->kind == ANSWER_EVERYWHERE))
+                everywhere__part_done(w, a->everywhere);
+            else
+                take_answer(w, s, a);
         }
-        if (unlikely(w->txn.gathered != NULL)) gather__settle(w);
         if (any) mailbox_release(p->answers_in);
     }
-    /* Continue the reads that an earlier iteration left unfinished. */
-    if (unlikely(w->txn.gathered != NULL)) gather__settle(w);
 }

@@ -4,10 +4,9 @@
  * may ask for further rounds. */
 #include "node/dispatch/ask.h"
 
-#include "engines/search/version.h"
+#include "engines/engines.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/dispatch_priv.h"
-#include "node/dispatch/drop.h"
 #include "shard/base/budget.h"
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
@@ -50,6 +49,7 @@ struct questions {
     const struct question *joining;
 };
 
+const struct engine_indexes *ask__indexes;
 static _Atomic uint64_t commits, repeating, releases, cut_waits;
 
 void ask_note_commit(void)
@@ -71,7 +71,7 @@ void ask_replay_begins(uint64_t shards)
 {
     assert(shards != 0);
     EACH_SHARD (i, shards)
-        (void)search_take_changed(&node.workers[i]->shard);
+        (void)ask__indexes->take_changed(&node.workers[i]->shard);
 }
 
 void ask_replay_ends(uint64_t shards)
@@ -79,7 +79,7 @@ void ask_replay_ends(uint64_t shards)
     uint64_t documents = 0;
     assert(worker_is_held(node.workers[__builtin_ctzll(shards)]));
     EACH_SHARD (i, shards)
-        documents += search_take_changed(&node.workers[i]->shard);
+        documents += ask__indexes->take_changed(&node.workers[i]->shard);
     if (documents > 1) ask_note_commit();
 }
 
@@ -107,6 +107,26 @@ bool ask_holds_replay(bool is_urgent)
     return holds;
 }
 
+/* The request is admitted again before each slice, so rights, pauses and roles apply as to any write.
+ * When a slice leaves nothing to do, the request itself runs (ADR 152). */
+bool ask__runs_in_slices(struct conn *c, struct request *rq)
+{
+    assert_slow(spread_is_everywhere(rq->spec) && !c->in_exec);
+    static _Thread_local struct cmd_spec slice;
+    if (!ask__indexes->deletes_keys(rq)) return false;
+    bool is_large = ask__indexes->is_building(&c->worker->shard, rq);
+    for (uint32_t i = 0; i < node.shards; i++)
+        is_large |= ask__indexes->has_many(&node.workers[i]->shard);
+    if (!is_large) return false;
+    uint64_t unfinished = ask__indexes->unfinished_slices();
+    slice = *rq->spec;
+    slice.run = ask__indexes->slice;
+    if (dispatch_slice(c, rq, &slice) && ask__indexes->unfinished_slices() == unfinished)
+        return false;
+    conn_postpone(c, WAIT_TURN);
+    return true;
+}
+
 static size_t question_bytes(void)
 {
     return sizeof(struct question) + node.shards * sizeof(struct asked_part);
@@ -115,7 +135,6 @@ static size_t question_bytes(void)
 static void cancel_closed(struct conn *c)
 {
     assert(worker_is_held(c->worker));
-    drop_conn_closed(c);
     const struct questions *all = part_state(c->worker, questions);
     for (struct question *q = all->first; q != NULL; q = q->next) {
         if (q->conn != c) continue;
@@ -144,25 +163,15 @@ static uint64_t running_client(void)
 
 static bool init(void)
 {
+    for (const struct engine *const *e = engines; *e != NULL; e++)
+        if ((*e)->indexes != NULL) ask__indexes = (*e)->indexes;
     running_host = (struct running_host){
         .client = running_client, .set_busy = busy_set, .listen = busy_listen};
     return true;
 }
 
-static void wake_roused(struct worker *w)
-{
-    engines_wake_roused(&w->shard);
-}
-
-static bool is_roused(const struct worker *w)
-{
-    return engines_are_roused(&w->shard);
-}
-
 const struct worker_part questions_part = {.init = init,
                                            .state_bytes = sizeof(struct questions),
-                                           .iteration_begin = wake_roused,
-                                           .pending = is_roused,
                                            .cron = cancel_after_eof,
                                            .conn_closed = cancel_closed};
 
@@ -241,8 +250,7 @@ static void begin_first_round(struct call *c, struct question *q)
 
 static bool must_repeat(const struct question *q, const struct call *c)
 {
-    return q->overtaken && !q->running.killed && !c->reply->muted &&
-           strcmp(q->engine->name, "search") == 0;
+    return q->overtaken && !q->running.killed && !c->reply->muted && q->engine->indexes != NULL;
 }
 
 /* Runs the engine's join. If `error` is not NULL, it replaces each shard's answer. */

@@ -3,7 +3,6 @@
  * ask_run_held() computes every shard's answer and calls the join, which may ask again. */
 #include "node/dispatch/ask_held.h"
 
-#include "engines/search/version.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "shard/base/budget.h"
@@ -183,12 +182,12 @@ bool ask_may_be_changed(struct worker *w, const struct request *query, const str
     struct arena_mark mark = arena_mark(&w->args);
     uint32_t *at = arena_alloc(&w->args, write->argc * sizeof *at);
     uint32_t keys = spec_key_positions(spec, write->argv, write->argc, at);
-    bool searches = query->spec->preset == PRESET_SEARCH, changes = keys == 0;
+    bool searches = ask__indexes->is_query(query->spec), changes = keys == 0;
     if (write->key.db != query->key.db && !(spec->traits & (TRAIT_DB_ARGUMENT | TRAIT_DB_OPTION)))
         keys = 0;
     for (uint32_t i = 0; searches && i < keys; i++)
-        changes |= search_reads_key(&w->shard, query, write->argv[at[i]]);
-    if (keys > 0 && (!searches || search_follows_graphs(query)))
+        changes |= ask__indexes->reads_key(&w->shard, query, write->argv[at[i]]);
+    if (keys > 0 && (!searches || ask__indexes->reads_engine_keys(query)))
         changes |= may_change_engine_key(spec);
     arena_rewind(&w->args, mark);
     return changes;
@@ -196,5 +195,5 @@ bool ask_may_be_changed(struct worker *w, const struct request *query, const str
 
 bool ask_awaits_index(struct worker *w, const struct request *query)
 {
-    return query->spec->preset == PRESET_SEARCH && search_is_building(&w->shard, query);
+    return ask__indexes->is_query(query->spec) && ask__indexes->is_building(&w->shard, query);
 }

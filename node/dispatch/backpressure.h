@@ -1,6 +1,5 @@
-/* node/dispatch/backpressure.h: backpressure from full mailboxes and from a lagging WAL. A
- * connection whose request finds no space ("room") is paused until there is some. This runs on
- * the connection's worker. */
+/* node/dispatch/backpressure.h: the queue of connections that wait for mailbox space, for a lagging
+ * WAL or for a key lock. This runs on the connection's worker. */
 #ifndef MOON_NODE_DISPATCH_BACKPRESSURE_H
 #define MOON_NODE_DISPATCH_BACKPRESSURE_H
 
@@ -11,26 +10,9 @@
 
 /* True if that shard's mailbox can take a request. */
 bool backpressure__has(const struct worker *w, uint32_t to);
-/* True if the mailbox of every other shard can take a request. */
-bool backpressure__has_all(const struct worker *w);
-/* True if the mailbox of every other shard can take that shard's share of a transaction. */
-bool backpressure__takes_parts(const struct worker *w);
-
-/* backpressure__wait() pauses c until there is space for its request. `wanted` is the shard
- * whose mailbox is full, or ROOM_LOG for a backlog in the WAL or of push messages. */
-#define ROOM_LOG SHARDS_MAX
-#define ROOM_TXN 0x80u /* Or-ed with a shard: the space is needed for a transaction. */
-static_assert(SHARDS_MAX <= 64, "worker.room_shards has a bit for each");
-void backpressure__wait(struct worker *w, struct conn *c, uint32_t wanted);
-/* Like backpressure__wait(), and also skips c's current and remaining requests in this batch. */
-void backpressure__stall(struct worker *w, struct conn *c, uint32_t wanted);
-/* If any other shard's mailbox is full, stalls c and returns true. */
-bool backpressure__must_wait(struct worker *w, struct conn *c);
-/* Checks for mailbox space for a transaction on each shard whose entry in `arguments` is not 0,
- * or on all shards if `arguments` is NULL. If a mailbox is full, stalls c and returns true. */
-bool backpressure__must_wait_for_parts(struct worker *w, struct conn *c, const uint32_t *arguments);
-/* True if space has become available that some connection waits for. */
-bool backpressure__came(const struct worker *w);
+/* Returns a shard whose mailbox cannot take a request, or SHARDS_MAX if all can. Any connection
+ * command may call worker_everywhere(), which relies on space for one message to each worker. */
+uint32_t backpressure__any_full(const struct worker *w);
 
 /* True if writes must wait, because the WAL or the delivery of push messages lags. They are
  * delayed, never refused. */
@@ -39,5 +21,14 @@ static inline bool backpressure__behind(const struct worker *w)
     return w->pushes_behind || (w->shard.journal != NULL && journal_behind(w->shard.journal)) ||
            (unlikely(w->shard.waits) && w->behind_lsn > shard_released(&w->shard));
 }
+
+/* Queues c for one of WAITS_IN_QUEUE, unless it is queued already. `what` is the shard for
+ * WAIT_MAILBOX, and the result of shard_await_unlock() for WAIT_KEY_LOCK. */
+void backpressure__wait(struct conn *c, enum wait_reason reason, uint64_t what);
+/* Like backpressure__wait(), for the current request too (conn_postpone()). */
+void backpressure__postpone(struct conn *c, enum wait_reason reason, uint64_t what);
+void backpressure__leave(struct conn *c); /* Takes a closing connection out of the queue. */
+/* True if something has come that a queued connection waits for. */
+bool backpressure__came(const struct worker *w);
 
 #endif

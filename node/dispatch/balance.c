@@ -9,6 +9,7 @@
  * always in exactly one worker's table. */
 #include "node/config/config.h"
 #include "node/dispatch/borrow.h"
+#include "node/dispatch/dispatch.h"
 #include "node/dispatch/hold.h"
 
 #define MS UINT64_C(1000000)
@@ -170,73 +171,95 @@ COLD static void look(struct worker *w, uint64_t now_ns)
 
 /* ---- Moving connections between workers */
 
-/* True if nothing but its worker's table refers to c, now or once c is idle. */
-static bool may_move(struct conn *c)
+#define PASSING (CONN_READY | CONN_DIRTY | CONN_SENDING | CONN_COMMITS | CONN_RECV_PAUSED)
+
+struct leaving { /* A connection that may move. It is the connection's state in this module. */
+    struct leaving *next;
+    struct conn *conn;
+    uint64_t since_ns; /* When `to` was chosen; 0 before that. */
+    uint32_t to, passes;
+};
+
+void balance_offer(struct conn *c)
 {
-    const uint32_t harmless = CONN_UNIX | CONN_TLS | CONN_MULTI | CONN_INSPECTED | CONN_LOCAL |
-                              CONN_OFFLOADS | CONN_LOADED;
-    const uint32_t passing = CONN_READY | CONN_DIRTY | CONN_AWAITS_COMMIT | CONN_SENDING |
-                             CONN_COMMITS | CONN_WAIT_ORDER | CONN_RECV_PAUSED;
-    if (c->pinned || (c->flags & ~(harmless | passing)) || c->worker->stage != WORKER_RUNS)
-        return false;
-    struct conn_traits t = conn_traits(c);
-    if (t.monitor || t.replica || t.change_feed || t.tracks || t.subscriber) return false;
-    return (c->flags & passing) || c->pends_count > 0 || parts_let_move(c);
+    assert_slow(!(c->flags & CONN_CLOSING));
+    if (c->part[CONN_PART(balance)] != NULL) return;
+    struct leaving *l = c->part[CONN_PART(balance)] = mem_alloc(MEM_CONN, sizeof *l);
+    *l = (struct leaving){.next = c->worker->leaving, .conn = c};
+    c->worker->leaving = l;
+}
+
+/* Takes a connection off its worker's list, and returns it. */
+static struct conn *unlink_leaving(struct leaving **link)
+{
+    struct leaving *l = *link;
+    struct conn *c = l->conn;
+    *link = l->next;
+    c->part[CONN_PART(balance)] = NULL;
+    mem_free(MEM_CONN, l, sizeof *l);
+    return c;
+}
+
+static void conn_closed(struct conn *c)
+{
+    if (c->part[CONN_PART(balance)] == NULL) return;
+    struct leaving **link = &c->worker->leaving;
+    while ((*link)->conn != c)
+        link = &(*link)->next;
+    (void)unlink_leaving(link);
 }
 
 static bool is_at_rest(const struct conn *c)
 {
-    const uint32_t busy = CONN_READY | CONN_DIRTY | CONN_AWAITS_COMMIT | CONN_SENDING |
-                          CONN_COMMITS | CONN_WAITS | CONN_RECV_PAUSED;
-    return !(c->flags & busy) && c->pends_count == 0 && c->due == 0 && c->txns == 0 &&
-           c->waits == 0 && !c->is_gathered && conn_output_bytes(c) == 0 && c->far_marks == NULL &&
-           c->commit_lsn <= shard_released(&c->worker->shard);
+    return !(c->flags & PASSING) && c->waits == 0 && c->pends_count == 0 && c->due == 0 &&
+           conn_output_bytes(c) == 0 && c->marks == NULL;
 }
 
-static void stay(struct conn *c)
+/* True if nothing but its worker's table refers to c, now or once c is idle. */
+static bool may_move(struct conn *c)
 {
-    assert(c->leaves && !(c->flags & CONN_CLOSING));
-    c->leaves = false;
-    if (!(c->flags & CONN_RECV_PAUSED)) io_stream_resume(c->worker->shard.io, &c->stream);
+    const uint32_t harmless =
+        CONN_UNIX | CONN_TLS | CONN_MULTI | CONN_INSPECTED | CONN_LOCAL | CONN_OFFLOADS;
+    if (c->pinned || (c->flags & ~(harmless | PASSING)) || c->worker->stage != WORKER_RUNS ||
+        (c->waits & ~(uint32_t)(WAIT_TURN | WAIT_ORDER)))
+        return false;
+    struct conn_traits t = conn_traits(c);
+    if (t.monitor || t.replica || t.change_feed || t.tracks || t.subscriber) return false;
+    return !is_at_rest(c) || parts_let_move(c);
 }
 
-/* Picks c's new worker. Returns false if c stays. */
-static bool set_out(struct worker *w, struct conn *c)
+/* Picks the connection's new worker. Returns false if it stays. */
+static bool set_out(struct worker *w, struct leaving *l)
 {
-    assert(c->leaves && c->worker == w);
+    assert_slow(l->conn->worker == w && l->since_ns == 0);
     uint32_t active = atomic_load_explicit(&node.active, memory_order_relaxed);
-    c->deal = w->deal;
-    if (!may_move(c)) return false;
-    c->leaves_for = (uint8_t)(atomic_fetch_add(&load.turn, 1) % active);
-    c->leaves_since_ns = w->shard.reactor.mono_ns;
-    c->leaves_passes = 0;
-    return c->leaves_for != w->index;
-}
-
-static bool is_overdue(struct conn *c)
-{
-    if (c->leaves_passes < LEAVE_PASSES) c->leaves_passes++;
-    return c->leaves_passes == LEAVE_PASSES &&
-           c->worker->shard.reactor.mono_ns - c->leaves_since_ns > LEAVE_NS;
+    l->conn->deal = w->deal;
+    if (!may_move(l->conn)) return false;
+    l->to = atomic_fetch_add(&load.turn, 1) % active;
+    l->since_ns = w->shard.reactor.mono_ns;
+    return l->to != w->index;
 }
 
 /* Advances the connections that are to move. Returns the mask of the workers to which one can
  * move now. */
 static uint64_t sort_out(struct worker *w)
 {
+    struct io *io = w->shard.io;
     uint64_t targets = 0;
-    for (struct conn **link = &w->leaving, *c; (c = *link) != NULL;) {
-        bool goes = c->leaves_since_ns == 0 ? set_out(w, c) : may_move(c);
-        if (!goes || is_overdue(c)) {
-            *link = c->leaving_next;
-            stay(c);
+    for (struct leaving **link = &w->leaving, *l; (l = *link) != NULL;) {
+        struct conn *c = l->conn;
+        bool goes = l->since_ns == 0 ? set_out(w, l) : may_move(c);
+        if (!goes ||
+            (++l->passes >= LEAVE_PASSES && w->shard.reactor.mono_ns - l->since_ns > LEAVE_NS)) {
+            (void)unlink_leaving(link);
+            if (!(c->flags & CONN_RECV_PAUSED)) io_stream_resume(io, &c->stream);
             continue;
         }
-        if (is_at_rest(c) && w->shard.io->ops->stream_is_still(w->shard.io, &c->stream))
-            targets |= shard_bit(c->leaves_for);
+        if (is_at_rest(c) && io->ops->stream_is_still(io, &c->stream))
+            targets |= shard_bit(l->to);
         else
-            io_stream_pause(w->shard.io, &c->stream);
-        link = &c->leaving_next;
+            io_stream_pause(io, &c->stream);
+        link = &l->next;
     }
     return targets;
 }
@@ -247,14 +270,13 @@ static void move_all(struct worker *w, struct worker *to)
 {
     assert(to != w && worker_is_held(to));
     struct io *io = w->shard.io;
-    for (struct conn **link = &w->leaving, *c; (c = *link) != NULL;) {
-        if (c->leaves_since_ns == 0 || c->leaves_for != to->index || !is_at_rest(c) ||
-            !may_move(c) || !io->ops->stream_is_still(io, &c->stream)) {
-            link = &c->leaving_next;
+    for (struct leaving **link = &w->leaving, *l; (l = *link) != NULL;) {
+        if (l->since_ns == 0 || l->to != to->index || !is_at_rest(l->conn) || !may_move(l->conn) ||
+            !io->ops->stream_is_still(io, &l->conn->stream)) {
+            link = &l->next;
             continue;
         }
-        *link = c->leaving_next;
-        c->leaves = false;
+        struct conn *c = unlink_leaving(link);
         io->ops->stream_detach(io, &c->stream);
         conn__move(c, to);
         stat_bump(&w->moved, 1);
@@ -306,6 +328,12 @@ static void cron(struct worker *w, int64_t now_ms)
         worker_each_conn(w, try_again, NULL);
 }
 
+static bool lets_move(struct conn *c)
+{
+    (void)c;
+    return true;
+}
+
 static bool has_several_shards;
 
 static bool init(void)
@@ -319,4 +347,6 @@ const struct worker_part balance_part = {.only_if = &has_several_shards,
                                          .init = init,
                                          .iteration_begin = begin_iteration,
                                          .pending = pending,
-                                         .cron = cron};
+                                         .cron = cron,
+                                         .conn_closed = conn_closed,
+                                         .conn_may_move = lets_move};

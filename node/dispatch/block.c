@@ -30,15 +30,12 @@
 #include "node/dispatch/block.h"
 
 #include "node/dispatch/borrow.h"
-#include "node/dispatch/commit_wait.h"
-#include "node/dispatch/dispatch.h"
 #include "node/dispatch/dispatch_priv.h"
-#include "node/dispatch/multishard_priv.h"
 #include "shard/exec/job.h"
 
 struct block_note {
     struct inbox_link link;
-    struct block_note *next; /* Links block_work.served_head. */
+    struct block_note *next; /* Links block_work.served_head or block_work.parked. */
     struct blocked *of;
     atomic_bool posted;
 };
@@ -71,15 +68,14 @@ struct blocked {
     uint32_t from, end;
     /* The thread that claims the waiter writes the reply, and then hands it to the home worker. */
     struct buf reply;
-    struct commit_wait
-        *commit_wait; /* The positions in several WALs that the reply waits for, or NULL. */
+    struct commit_wait *commit_wait; /* The WAL positions that the reply waits for, or NULL. */
     struct block_note home_note;
     size_t bytes; /* Size of the whole allocation. */
     uint32_t parts;
     struct block_part part[]; /* Followed by argv and the arguments' bytes. */
 };
 
-/* Returns NULL unless c has CONN_WAIT_KEYS. */
+/* Returns NULL unless c has WAIT_BLOCKED. */
 static struct blocked *blocked_of(const struct conn *c)
 {
     return c->part[CONN_PART(block)];
@@ -120,6 +116,7 @@ static struct blocked *blocked_try_new(struct conn *c, const struct request *rq,
                                        uint32_t end)
 {
     assert(first <= end && end <= rq->argc);
+    part_use(PART_block);
     uint32_t keys = end - first, most = keys < node.shards ? keys : node.shards;
     size_t bytes =
         sizeof(struct blocked) + most * sizeof(struct block_part) + rq->argc * sizeof(struct bytes);
@@ -285,11 +282,11 @@ static void detach(struct conn *c)
 
 static void finish(struct conn *c, struct bytes wire)
 {
-    assert((c->flags & CONN_WAIT_KEYS) && waiter_is_taken(&blocked_of(c)->waiter));
+    assert((c->waits & WAIT_BLOCKED) && waiter_is_taken(&blocked_of(c)->waiter));
     uint32_t pend = blocked_of(c)->pend;
     detach(c);
     conn_answer(c, pend, wire);
-    conn_unblock(c, CONN_WAIT_KEYS);
+    conn_resume(c, WAIT_BLOCKED);
 }
 
 bool block_let_go(struct conn *c, struct bytes wire)
@@ -348,25 +345,13 @@ bool block_outlasts_eof(struct conn *c)
     return true;
 }
 
-/* Like finish(), for a reply that is in a commit wait. c's later requests are not parsed until
- * the wait ends. */
-static void finish_later(struct conn *c, const struct commit_wait *commit_wait, struct bytes wire)
-{
-    assert((c->flags & CONN_WAIT_KEYS) && waiter_is_taken(&blocked_of(c)->waiter));
-    uint32_t pend = blocked_of(c)->pend;
-    detach(c);
-    c->flags = (c->flags & ~(uint32_t)CONN_WAIT_KEYS) | CONN_WAIT_ORDER;
-    hold_answer(c, pend, commit_wait, wire);
-}
-
 /* Delivers the answer on the home worker. */
 static void arrive(struct blocked *b)
 {
     assert(worker_is_self(node.workers[b->home]) && waiter_is_taken(&b->waiter));
     if (b->conn != NULL && b->commit_wait != NULL)
-        finish_later(b->conn, b->commit_wait, buf_bytes(&b->reply));
-    else if (b->conn != NULL)
-        finish(b->conn, buf_bytes(&b->reply));
+        commit_wait_begin_all(b->conn, b->conn->out.len, b->commit_wait);
+    if (b->conn != NULL) finish(b->conn, buf_bytes(&b->reply));
     release(b);
 }
 
@@ -377,9 +362,9 @@ static void start(struct conn *c, struct blocked *b)
     const struct request *rq = &b->waiter.rq;
     int64_t ms;
     b->conn = c;
-    b->pend = conn_pend(c, 1, NULL);
+    b->pend = conn_pend(c);
     c->part[CONN_PART(block)] = b;
-    c->flags |= CONN_WAIT_KEYS;
+    conn_wait(c, WAIT_BLOCKED);
     block_work(w)->count++;
     b->timer.fire = on_timeout;
     const char *error = block_timeout_of(rq, reactor_now_ms(&w->shard.reactor), &ms);
@@ -391,38 +376,29 @@ static void start(struct conn *c, struct blocked *b)
 
 /* ---- On the shard of a key that the command waits for */
 
-/* Delivers the reply after this shard has claimed the waiter. The reply waits for
- * shard.commit_lsn. */
-static void answer(struct worker *w, struct blocked *b, struct buf *reply)
+/* Delivers the reply after this shard has claimed the waiter. The reply waits for the current state
+ * of those shards. */
+static void answer(struct worker *w, struct blocked *b, struct buf *reply, uint64_t shards)
 {
-    assert(b->reply.len == 0);
+    assert(b->reply.len == 0 && b->commit_wait == NULL);
+    struct block_work *work = block_work(w);
+    struct commit_wait wait UNINITIALIZED;
+    wait.shards = 0;
+    EACH_SHARD (i, shards)
+        commit_wait_add(&wait, &node.workers[i]->shard);
+    if (wait.shards != 0)
+        b->commit_wait = memcpy(mem_alloc(MEM_REPLY, sizeof wait), &wait, sizeof wait);
     b->reply = *reply;
     buf_init(reply, MEM_REPLY);
     forget_all(w, b);
     /* Only the home worker's own thread may touch its sockets. */
     if (b->home == w->index && worker_self() == w) {
-        if (b->conn != NULL && w->shard.commit_lsn > b->conn->commit_lsn)
-            b->conn->commit_lsn = w->shard.commit_lsn;
         arrive(b);
-    } else if (!answer__hold_served(w, b->home, b)) {
-        block__answer(w, b);
+        return;
     }
-}
-
-void block__answer(struct worker *w, struct blocked *b)
-{
-    assert(worker_is_held(w) && *block_work(w)->served_tail == NULL);
-    struct block_work *work = block_work(w);
     *work->served_tail = &b->home_note;
     b->home_note.next = NULL;
     work->served_tail = &b->home_note.next;
-}
-
-void block__fail(struct blocked *b, struct bytes error)
-{
-    assert(waiter_is_taken(&b->waiter));
-    b->reply.len = 0;
-    buf_add_bytes(&b->reply, error);
 }
 
 void block__publish(struct worker *w)
@@ -439,7 +415,7 @@ void block__publish(struct worker *w)
     }
 }
 
-void block_on_served(struct shard *shard, struct waiter_part *wp, struct buf *reply)
+static void on_served(struct shard *shard, struct waiter_part *wp, struct buf *reply)
 {
     struct worker *w = container_of(shard, struct worker, shard);
     struct block_part *p = container_of(wp, struct block_part, wp);
@@ -448,7 +424,7 @@ void block_on_served(struct shard *shard, struct waiter_part *wp, struct buf *re
     p->registered = false;
     if (reply != NULL) {
         tell_slowlog(w, b, reply->len);
-        answer(w, b, reply);
+        answer(w, b, reply, shard_bit(w->index));
     }
     release(b);
 }
@@ -472,17 +448,7 @@ static void run_apart(struct worker *w, uint64_t shards, const struct request *r
     w->shard.pressure = pressure;
 }
 
-static void commit_wait_on(struct worker *w, struct blocked *b, uint64_t shards)
-{
-    assert(b->commit_wait == NULL);
-    struct commit_wait commit_wait;
-    cross__hold(w, shards, &commit_wait);
-    if (commit_wait.shards == 0) return;
-    b->commit_wait = mem_alloc(MEM_REPLY, sizeof commit_wait);
-    *b->commit_wait = commit_wait;
-}
-
-void block_on_apart(struct shard *shard, struct waiter_part *wp)
+static void on_apart(struct shard *shard, struct waiter_part *wp)
 {
     struct worker *w = worker_self(), *owner = container_of(shard, struct worker, shard);
     struct block_part *p = container_of(wp, struct block_part, wp);
@@ -502,23 +468,35 @@ void block_on_apart(struct shard *shard, struct waiter_part *wp)
     p->registered = false;
     if (!run.lost) {
         if (reply.errored) shard_count_error(&w->shard, out.data, out.len);
-        commit_wait_on(w, b, shards);
-        shard->commit_lsn = 0;
-        answer(owner, b, &out);
+        answer(owner, b, &out, shards);
     }
     buf_free(&out);
     arena_rewind(&w->args, mark);
     release(b);
 }
 
-/* Serves the keys that were locked for blocked clients, holding the shards of their destinations
- * if needed. */
-static COLD void serve_kept(struct worker *w)
+/* The thread that has made the key ready serves it before its next command, so that others seldom
+ * meet the lock. */
+static void on_kept(struct shard *shard, uint32_t other)
 {
-    assert(worker_is_self(w) && !w->hold.on);
-    uint64_t targets = shard_serves_apart(&w->shard);
-    if (targets != 0 && cross__serve_kept(w, targets)) return;
-    shard_serve_kept(&w->shard);
+    assert_slow(other != shard->index && other < node.shards);
+    struct worker *w = worker_self();
+    block_work(w)->kept |= shard_bit(shard->index);
+    block_work(w)->kept_for |= shard_bit(other);
+    worker_due_by(w, 0);
+}
+
+void block_serve_kept(struct worker *w)
+{
+    assert_slow(worker_is_self(w) && !w->hold.on && block_has_kept(w));
+    struct block_work *work = block_work(w);
+    uint64_t sources = work->kept, shards = sources | work->kept_for;
+    work->kept = work->kept_for = 0;
+    w->in_turn = NULL;
+    worker_runs_for_nobody(w);
+    if (cross__serve_kept(w, sources, shards) != HOLD_BUSY) return;
+    work->kept |= sources;
+    work->kept_for |= shards;
 }
 
 /* Answers with `error`, or with the null array of a timeout if that is NULL. */
@@ -535,8 +513,7 @@ static void answer_nothing(struct worker *w, struct blocked *b, const char *erro
         reply_error(&reply, error);
     if (error != NULL) shard_count_error(&w->shard, text.data, text.len);
     if (error == NULL) tell_slowlog(w, b, text.len);
-    w->shard.commit_lsn = 0;
-    answer(w, b, &text);
+    answer(w, b, &text, 0);
 }
 
 /* Tries the keys argv[b->from, until), which are all on this shard. Returns true if there was
@@ -557,7 +534,7 @@ static bool try_here(struct worker *w, struct blocked *b, uint32_t until)
     if (run.lost) return false;
     if (!run.waits) {
         if (reply.errored) shard_count_error(&w->shard, out->data, out->len);
-        answer(w, b, out);
+        answer(w, b, out, shard_bit(w->index));
         return false;
     }
     if (!p->registered) keep(b);
@@ -568,38 +545,29 @@ static bool try_here(struct worker *w, struct blocked *b, uint32_t until)
     return false;
 }
 
-static void walk(struct worker *w, struct blocked *b, bool granted);
-
-static void walk_on(struct worker *w, void *arg, bool refused)
+/* If one of the keys argv[b->from, until) is locked, parks the command until a lock is released, and
+ * returns true. */
+static COLD bool is_parked(struct worker *w, struct blocked *b, uint32_t until)
 {
-    struct blocked *b = arg;
-    if (refused)
-        answer_nothing(w, b, ERR_WAIT_NOMEM);
-    else if (!waiter_is_taken(&b->waiter))
-        walk(w, b, true);
-    if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
-    release(b);
-}
-
-/* If a transaction has locked the command's keys, queues the command behind it and returns true. */
-static COLD bool waits_for_transaction(struct worker *w, struct blocked *b)
-{
-    struct arena_mark mark = arena_mark(&w->args);
-    struct wait wait = {.conn_id = b->conn_id};
-    wait__add_keys(w, &wait, &b->waiter.rq);
-    bool must = wait__must(w, &wait);
+    assert_slow(b->from < until && until <= b->end);
+    struct block_work *work = block_work(w);
+    const struct request *rq = &b->waiter.rq;
+    uint32_t i = b->from;
+    until += rq->spec->spread == SPREAD_WAIT_MOVE; /* The destination is on this shard too. */
+    while (i < until && !key_locks_has(&w->shard.locks, hash_bytes(rq->argv[i])))
+        i++;
+    if (i == until) return false;
+    struct block_note *n = &part_of(b, w->index)->note;
     keep(b);
-    if (must)
-        wait__queue(w, &wait, walk_on, b);
-    else
-        release(b);
-    arena_rewind(&w->args, mark);
-    return must;
+    n->next = NULL;
+    *work->parked_tail = n;
+    work->parked_tail = &n->next;
+    unlock_wait_add(&work->locks, shard_await_unlock(&w->shard, w->index));
+    return true;
 }
 
-/* Tries the command's next keys on this shard, as one step of the walk over its shards.
- * `granted` means that their locks are already held. */
-static void walk(struct worker *w, struct blocked *b, bool granted)
+/* Tries the command's next keys on this shard, as one step of the walk over its shards. */
+static void walk(struct worker *w, struct blocked *b)
 {
     assert(worker_is_held(w) && b->from <= b->end);
     while (b->from < b->end) {
@@ -610,8 +578,7 @@ static void walk(struct worker *w, struct blocked *b, bool granted)
         }
         while (until < b->end && shard_of_arg(&b->waiter.rq, until) == shard)
             until++;
-        if (!granted && !sched_is_empty(&w->shard.sched) && waits_for_transaction(w, b)) return;
-        granted = false;
+        if (key_locks_any(&w->shard.locks) && is_parked(w, b, until)) return;
         if (!try_here(w, b, until)) return;
         b->from = until;
     }
@@ -626,7 +593,7 @@ static void look(struct worker *w, struct block_part *p)
     if (waiter_is_taken(&b->waiter))
         forget(w, p);
     else
-        walk(w, b, false);
+        walk(w, b);
 }
 
 void block_take(struct worker *w)
@@ -716,7 +683,7 @@ static void run_or_wait(struct worker *w, struct conn *c, const struct request *
         if (b != NULL) release(b);
         reply_error(&reply, ERR_WAIT_NOMEM);
     }
-    dispatch__reply_end(w, c, &reply, begin);
+    dispatch__reply_end(c, &w->shard, &reply, begin);
 }
 
 /* Tries a job on a borrowed shard, since most jobs finish in their first run. Returns false if
@@ -725,19 +692,19 @@ static bool ran_borrowed(struct worker *w, struct conn *c, const struct request 
 {
     assert(rq->spec->spread == SPREAD_JOB);
     uint32_t shard = slot_shard(rq->key.slot, node.shards);
-    if (shard == w->index || !borrow__take(w, shard)) return false;
+    struct worker *owner = node.workers[shard];
+    if (owner == w || !borrow__take(w, shard) || key_locks_any(&owner->shard.locks)) return false;
     size_t begin;
     struct reply reply = conn__reply_begin(c, &begin);
     struct block_run run = {.waiter = NULL};
-    borrow__run_waiter(w, shard, rq, &run, &reply);
-    if (run.waits) {
-        take_kept(NULL, &run);
-        return false;
-    }
-    if (reply.errored)
-        shard_count_error(borrow__core(w, shard), reply.out->data + begin, reply.out->len - begin);
-    borrow__reply_end(w, c, borrow__core(w, shard), &reply, begin);
-    return true;
+    struct slab *own = borrow__enter(w, owner);
+    shard_run_waiter(&owner->shard, rq, &run, &reply);
+    if (!run.waits) dispatch__reply_end(c, &owner->shard, &reply, begin);
+    if (shard_has_ready(&owner->shard)) shard_serve_waiters(&owner->shard);
+    borrow__leave(w, owner, own);
+    if (run.waits) take_kept(NULL, &run);
+    borrow__keep(w);
+    return !run.waits;
 }
 
 static void wait_apart(struct worker *w, struct conn *c, const struct request *rq, uint32_t first,
@@ -751,7 +718,7 @@ static void wait_apart(struct worker *w, struct conn *c, const struct request *r
     }
     start(c, b);
     keep(b);
-    walk(w, b, false);
+    walk(w, b);
     visit(w);
     release(b);
 }
@@ -811,16 +778,7 @@ static void run_held(struct worker *w, struct conn *c, struct request *rq, bool 
 {
     assert(c->pends_count == 0);
     uint64_t shards = dispatch__shards_of(w, rq);
-    const char *why;
-    switch (cross__begin(w, c, shards, true, &why)) {
-    case CROSS_REFUSED:
-        dispatch__reply_error(c, why);
-        return;
-    case CROSS_WAITS:
-        return;
-    case CROSS_READY:
-        break;
-    }
+    if (!cross__begin(c, rq, shards, true)) return;
     size_t begin;
     struct reply reply = conn__reply_begin(c, &begin);
     struct block_run run = {.waiter = NULL};
@@ -828,8 +786,7 @@ static void run_held(struct worker *w, struct conn *c, struct request *rq, bool 
     struct blocked *b = NULL;
     if (run.waits) b = moves ? wait_there(c, rq, &run) : wait_everywhere(c, rq, &run);
     if (b != NULL) {
-        struct commit_wait none;
-        cross__end(w, 0, &none);
+        cross__end(w, NULL, 0, 0);
         start(c, b);
         count(b);
         return;
@@ -847,14 +804,9 @@ bool block_may_wait(const struct request *rq)
 void block__place(struct worker *w, struct conn *c, struct request *rq)
 {
     assert(worker_is_self(w) && blocked_of(c) == NULL);
-    if (c->pends_count > 0) {
-        dispatch__stall(w, c, CONN_WAIT_ORDER);
-        return;
-    }
     uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at), here = 0;
     uint32_t n = spec_key_positions(rq->spec, rq->argv, rq->argc, at);
     rq->key = db_key(c->session.db, n > 0 ? rq->argv[at[0]] : rq->argv[0]);
-    rq->access = c->session.access;
     for (uint32_t i = 0; i < n; i++)
         here += shard_of_arg(rq, at[i]) == w->index;
     if (n > 0) assert(at[n - 1] - at[0] == n - 1);
@@ -864,7 +816,7 @@ void block__place(struct worker *w, struct conn *c, struct request *rq)
         rq->spec->spread == SPREAD_WAIT_READ || copies ? dispatch__shards_of(w, rq) : 0;
     if (n == 0) /* No keys were found, so the command replies its own error. */
         run_or_wait(w, c, rq, 0, 0);
-    else if (here == n && (shards & (shards - 1)) == 0 && sched_is_empty(&w->shard.sched))
+    else if (here == n && (shards & (shards - 1)) == 0 && !key_locks_any(&w->shard.locks))
         run_or_wait(w, c, rq, at[0], at[0] + (moves ? 1 : n));
     else if (copies || (moves && shard_of_arg(rq, at[0]) != shard_of_arg(rq, at[1])) ||
              (shards & (shards - 1)) != 0)
@@ -880,24 +832,35 @@ static bool open_part(struct worker *w)
 {
     struct block_work *work = block_work(w);
     work->served_tail = &work->served_head;
-    w->shard.on_served = block_on_served;
-    w->shard.on_apart = block_on_apart;
+    w->shard.on_served = on_served;
+    w->shard.on_apart = on_apart;
+    w->shard.on_kept = on_kept;
+    work->parked_tail = &work->parked;
     return true;
-}
-
-static bool serves_later(const struct worker *w)
-{
-    return shard_serves_later(&w->shard);
 }
 
 static bool pending(const struct worker *w)
 {
-    return serves_later(w) || block_work(w)->visits != 0;
+    const struct block_work *work = block_work(w);
+    return shard_serves_later(&w->shard) || work->visits != 0 || work->kept != 0 ||
+           unlock_wait_is_over(&work->locks, &node.shared);
 }
 
 static void end_iteration(struct worker *w)
 {
-    if (serves_later(w)) serve_kept(w);
+    struct block_work *work = block_work(w);
+    if (shard_serves_later(&w->shard)) shard_serve_kept(&w->shard);
+    if (block_has_kept(w)) block_serve_kept(w);
+    if (!unlock_wait_is_over(&work->locks, &node.shared)) return;
+    struct block_note *n = work->parked;
+    work->locks.on = false;
+    work->parked = NULL;
+    work->parked_tail = &work->parked;
+    for (struct block_note *next; n != NULL; n = next) {
+        next = n->next;
+        post(w->index, n);
+        release(n->of);
+    }
 }
 
 static bool owes(const struct worker *w)
@@ -905,7 +868,8 @@ static bool owes(const struct worker *w)
     return block_work(w)->count > 0;
 }
 
-const struct worker_part block_part = {.state_bytes = sizeof(struct block_work),
+const struct worker_part block_part = {.on_demand = true,
+                                       .state_bytes = sizeof(struct block_work),
                                        .open = open_part,
                                        .iteration_end = end_iteration,
                                        .pending = pending,

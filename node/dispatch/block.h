@@ -14,7 +14,13 @@ struct block_work {
     /* Answers to be sent at the end of the loop iteration. */
     struct block_note *served_head, **served_tail;
     uint64_t visits; /* Mask of the shards to which this worker has sent notes. */
-    uint32_t count;  /* Number of blocked connections. */
+    /* Masks of the shards whose keys this thread has locked for blocked moves, and of the shards
+     * that those moves need. */
+    uint64_t kept, kept_for;
+    /* Notes for this shard whose commands have met a key lock, oldest first. */
+    struct block_note *parked, **parked_tail;
+    struct unlock_wait locks;
+    uint32_t count; /* Number of blocked connections. */
 };
 static inline struct block_work *block_work(const struct worker *w)
 {
@@ -58,11 +64,12 @@ static inline bool block_served(const struct worker *w)
 /* Sends the answers for other workers' clients. Call it at the end of the loop iteration, after
  * the WAL write. */
 void block__publish(struct worker *w);
-/* block__answer() releases an answer that waited for the WAL. If the WAL failed, block__fail()
- * first replaces it with an error. */
-void block__answer(struct worker *w, struct blocked *b);
-void block__fail(struct blocked *b, struct bytes error);
-void block_on_apart(struct shard *shard, struct waiter_part *p);
-void block_on_served(struct shard *shard, struct waiter_part *p, struct buf *reply);
+static inline bool block_has_kept(const struct worker *w)
+{
+    return unlikely(block_work(w)->kept != 0);
+}
+/* Serves the blocked moves between shards that this thread's commands have made ready. Call it
+ * between two commands; other threads may work on w's shard meanwhile. */
+COLD void block_serve_kept(struct worker *w);
 
 #endif

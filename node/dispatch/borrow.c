@@ -1,7 +1,7 @@
 /* Borrowing sleeping shards. Waking a shard through its eventfd takes 45 to 60 µs and two
  * context switches, for a command of half a microsecond. So the requesting worker takes the
  * shard's run token (shard/rt/reactor.h) and runs the command itself, on that shard's keyspace,
- * WAL and counters. A busy shard is never borrowed, so busy shards still run in parallel.
+ * WAL and counters. A busy shard is borrowed only after a hold (hold.c), and briefly.
  *
  * Order. A connection's requests run in order on each shard, because a worker borrows a shard
  * only if it has no message in flight to it. Once one request goes by message, the following
@@ -10,9 +10,8 @@
  * Durability. The kernel must have a command's effects before its reply leaves. The borrower
  * writes the WALs of all borrowed shards when it gives them back, and sends replies afterwards.
  * That also moves the cut past the transactions among those shards, without waking any thread.
- * Under `appendfsync always` nothing is borrowed, because the sync needs the shard's own thread
- * anyway. Nor is a shard with key locks borrowed, because commands that meet them wait on its
- * thread.
+ * Under `appendfsync always` a lone request goes by message, because the sync needs the shard's
+ * own thread anyway.
  *
  * If work is left that only the shard's thread can do, such as background tasks, file operations
  * or replies to its own connections, that thread is woken. */
@@ -20,29 +19,35 @@
 
 #include "node/config/config.h"
 #include "node/dispatch/block.h"
-#include "node/dispatch/commit_wait.h"
-#include "node/dispatch/multishard_priv.h"
+#include "node/dispatch/dispatch_priv.h"
 
 /* About the cost of a wakeup, in nanoseconds. The value is also used as a tick count; a tick is
  * at most a nanosecond. */
 #define HOLD_NS_MAX 50000u
 
-static bool may_borrow(const struct worker *owner)
+/* Outside `appendfsync always`, replies wait for a WAL that has outrun its prepared segments. Only
+ * the shard's own thread can prepare more. */
+static bool may_keep(const struct worker *owner)
 {
     const struct shard *s = &owner->shard;
-    return !s->awaits_commit && sched_is_empty(&s->sched) && !shard_has_ready(s) &&
+    return (!s->awaits_commit || config.appendfsync == JOURNAL_ALWAYS) && !shard_has_ready(s) &&
            owner->stage == WORKER_RUNS && !backpressure__behind(owner);
 }
 
 /* Sets a borrowed shard's clock to ours, but never backwards: its thread or an earlier borrower
  * may have seen a later time. A wall clock that was set back takes effect when the shard's
  * thread wakes. */
-static void bring_time(const struct shard *from, struct shard *to)
+void borrow__prepare(struct worker *w, uint32_t shard)
 {
+    assert_slow(shard != w->index && worker_is_held(node.workers[shard]));
+    const struct shard *from = &w->shard;
+    struct shard *to = &w->peers[shard].worker->shard;
     int64_t told_ms = from->run.now_ms > to->run.now_ms ? from->run.now_ms : to->run.now_ms;
     int64_t told_us = told_ms * 1000;
     to->reactor.wall_us = from->reactor.wall_us > told_us ? from->reactor.wall_us : told_us;
     if (from->reactor.mono_ns > to->reactor.mono_ns) to->reactor.mono_ns = from->reactor.mono_ns;
+    shard_begin_iteration(to);
+    stat_bump(&w->borrows, !(w->paused >> shard & 1) && !to->awaits_commit);
 }
 
 __attribute__((noinline)) bool borrow__take_token(struct worker *w, uint32_t shard)
@@ -53,7 +58,7 @@ __attribute__((noinline)) bool borrow__take_token(struct worker *w, uint32_t sha
     if (!config.lending || node_loading() || w->hold.on) return false;
     if (reactor_is_wanted(&owner->reactor)) return false;
     if (!reactor_try_take(&owner->reactor, TOKEN_FREE)) return false;
-    if (unlikely(!may_borrow(p->worker))) {
+    if (unlikely(owner->awaits_commit || !may_keep(p->worker))) {
         reactor_give(&owner->reactor, TOKEN_FREE);
         return false;
     }
@@ -62,9 +67,7 @@ __attribute__((noinline)) bool borrow__take_token(struct worker *w, uint32_t sha
         worker_due_by(w, w->borrowed_ticks + HOLD_NS_MAX);
     }
     w->borrowed |= UINT64_C(1) << shard;
-    stat_bump(&w->borrows, 1);
-    bring_time(&w->shard, owner);
-    shard_begin_iteration(owner);
+    borrow__prepare(w, shard);
     return true;
 }
 
@@ -83,54 +86,15 @@ void borrow__leave(struct worker *w, struct worker *owner, struct slab *own)
     (void)slab_use(own);
 }
 
-void borrow__run(struct worker *w, uint32_t shard, const struct request *rq, struct reply *reply)
+void borrow__keep(struct worker *w)
 {
-    assert_slow(w->peers[shard].outstanding == 0);
-    struct worker *owner = w->peers[shard].worker;
-    struct slab *own = borrow__enter(w, owner);
-    shard_run(&owner->shard, rq, reply);
-    /* If a script has taken other shards, waiters are served when it releases them. */
-    if (shard_has_ready(&owner->shard) && owner->shard.run.cross == NULL)
-        shard_serve_waiters(&owner->shard);
-    borrow__leave(w, owner, own);
-}
-
-void borrow__run_waiter(struct worker *w, uint32_t shard, const struct request *rq,
-                        struct block_run *run, struct reply *reply)
-{
-    assert(w->peers[shard].outstanding == 0);
-    struct worker *owner = w->peers[shard].worker;
-    struct slab *own = borrow__enter(w, owner);
-    shard_run_waiter(&owner->shard, rq, run, reply);
-    if (shard_has_ready(&owner->shard)) shard_serve_waiters(&owner->shard);
-    borrow__leave(w, owner, own);
-}
-
-__attribute__((noinline)) void borrow__reply_on_commit(struct worker *w, struct conn *c,
-                                                       const struct shard *owner,
-                                                       struct reply *reply, size_t start)
-{
-    struct commit_wait hold = {.shards = 0};
-    commit_wait_add(&hold, owner);
-    commit_wait_reply(c, &hold, reply, start);
-    /* The shard has logged more than its prepared WAL segments hold, so it needs its own thread. */
-    if (owner->awaits_commit) borrow__give_back_all(w);
-}
-
-bool borrow__take_all(struct worker *w, uint64_t shards)
-{
-    if (!sched_is_empty(&w->shard.sched)) return false;
-    EACH_SHARD (i, shards & ~shard_bit(w->index))
-        if (!borrow__take(w, i)) return false;
-    return true;
-}
-
-bool borrow__keep(struct worker *w)
-{
-    EACH_SHARD (i, w->borrowed)
-        if (!may_borrow(node.workers[i])) return false;
-    worker_due_by(w, w->borrowed_ticks + HOLD_NS_MAX);
-    return config.lending;
+    assert_slow(!w->hold.on && (w->paused & ~w->borrowed) == 0);
+    EACH_SHARD (i, w->borrowed) {
+        if (likely(may_keep(node.workers[i]))) continue;
+        borrow__give_back_all(w);
+        return;
+    }
+    if (w->borrowed != 0) worker_due_by(w, w->borrowed_ticks + HOLD_NS_MAX);
 }
 
 /* ---- Giving borrowed shards back */
@@ -144,6 +108,8 @@ static void write_logs(struct worker *w)
     dispatch_flush_feed();
     EACH_SHARD (i, w->borrowed) {
         struct shard *s = &node.workers[i]->shard;
+        /* A paused thread is about to write and sync its WAL itself, and replies wait for that. */
+        if (s->awaits_commit && (w->paused >> i & 1)) continue;
         s->tail.defers = several;
         shard_end_iteration(s);
         s->tail.defers = false;
@@ -160,9 +126,8 @@ static bool is_owed(const struct worker *owner)
 {
     return reactor_owed(&owner->shard.reactor) || owner->dirty != NULL ||
            owner->ready_head != NULL || shard_has_ready(&owner->shard) ||
-           shard_serves_later(&owner->shard) || tx_is_owed(&owner->txn.shard) ||
-           shard_cut_moved(&owner->shard) || commit_wait_pending(owner) ||
-           (owner->room != NULL && backpressure__came(owner));
+           shard_serves_later(&owner->shard) || shard_cut_moved(&owner->shard) ||
+           commit_wait_pending(owner) || backpressure__came(owner);
 }
 
 void borrow__give_back_all(struct worker *w)
@@ -175,7 +140,7 @@ void borrow__give_back_all(struct worker *w)
         bool wake = is_owed(owner);
         /* From here on, a thread that advances this shard's cut wakes it. */
         w->borrowed &= w->borrowed - 1;
-        reactor_give(&owner->shard.reactor, TOKEN_FREE);
+        borrow__give_token(w, owner->index);
         if (wake) reactor_wake(&owner->shard.reactor);
     }
 }
@@ -183,7 +148,7 @@ void borrow__give_back_all(struct worker *w)
 /* True if a borrowed shard may have clients, or some thread waits for its token. */
 static bool is_missed(const struct worker *w)
 {
-    if (atomic_load_explicit(&node.active, memory_order_relaxed) > 1) return true;
+    if (w->paused != 0 || atomic_load_explicit(&node.active, memory_order_relaxed) > 1) return true;
     EACH_SHARD (i, w->borrowed) {
         const struct reactor *r = &node.workers[i]->shard.reactor;
         if (reactor_is_wanted(r) || atomic_load_explicit(&r->reclaims, memory_order_relaxed))

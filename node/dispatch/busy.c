@@ -28,10 +28,11 @@ static const char *busy_text(void)
 
 static bool is_quiet(const struct conn *c)
 {
-    uint32_t busy = CONN_TLS | CONN_CLOSING | CONN_SENDING | CONN_WAITS | CONN_PEER |
-                    CONN_CLOSE_AFTER_REPLY | CONN_EOF | CONN_RECV_PAUSED;
+    uint32_t busy = CONN_TLS | CONN_CLOSING | CONN_SENDING | CONN_PEER | CONN_CLOSE_AFTER_REPLY |
+                    CONN_EOF | CONN_RECV_PAUSED;
     return c != c->worker->running && c != c->worker->in_turn && !(c->flags & busy) &&
-           c->pends_count == 0 && c->session.reply_mode == REPLY_ON;
+           (c->waits & ~(uint32_t)WAIT_TURN) == 0 && c->pends_count == 0 &&
+           c->session.reply_mode == REPLY_ON;
 }
 
 /* True if the WALs of all held shards are safe to their ends, so that no reply can show a write
@@ -50,7 +51,7 @@ static bool logs_are_written(void)
 static bool send_earlier_replies(struct conn *c)
 {
     if (conn_output_bytes(c) == 0) return true;
-    bool awaits_commit = c->marks_count > 0 || c->far_from != FAR_NONE || (c->flags & CONN_COMMITS);
+    bool awaits_commit = c->marks != NULL || (c->flags & CONN_COMMITS);
     if (awaits_commit || c->pieces != NULL || !logs_are_written()) return false;
     assert(c->sending.len == 0 && c->held_bytes == 0);
     int64_t sent = sock_try_send(c->stream.fd, c->out.data, c->out.len);
@@ -172,7 +173,7 @@ static void hear_input(struct conn *c, struct bytes left)
     if (taken == 0) return;
     assert(taken <= left.len && c != c->worker->in_turn);
     c->consumed += taken;
-    c->skip_batch = c->worker->batch_id;
+    conn_postpone(c, WAIT_TURN);
     if (c->parsed >= c->consumed) return;
     c->parsed = c->consumed;
     c->parser = (struct resp_parser){.resume_at = 0};
@@ -203,7 +204,7 @@ static void hear(struct conn *c, void *unused)
  * them, so it is woken first, and then waits for its token. */
 static bool is_out_of_kernel(const struct worker *self, struct worker *w)
 {
-    if (w == self || (self->hold.paused >> w->index & 1)) return true;
+    if (w == self || (self->paused >> w->index & 1)) return true;
     if (atomic_load_explicit(&w->shard.reactor.reclaims, memory_order_acquire)) return true;
     reactor_wake(&w->shard.reactor);
     return false;

@@ -1,277 +1,230 @@
-/* The replies of a worker that wait for several WALs (commit_wait.h). There are few, and they wait only
- * for a write, or for a sync under `appendfsync always`. They are checked again whenever one of
- * those WALs advances (journal_track_watch()). */
+/* The commit waits of a worker's connections (commit_wait.h). They last for a write, or for a sync
+ * under `appendfsync always`, so a connection has few. */
 #include "node/dispatch/commit_wait.h"
 
-#include "node/dispatch/dispatch_priv.h"
+#include "node/push.h"
+#include "shard/resp/value.h"
 
-struct commit_waits { /* Per-worker state. */
-    struct waiting_reply *replies;
+/* A connection's output from stream offset `from` on waits for these WAL positions, and for those
+ * of the earlier marks. Replies of one loop iteration share a mark. */
+struct commit_mark {
+    struct commit_mark *next;
+    struct commit_mark *last; /* In the first mark: the newest one. */
+    uint64_t from, turn;
+    uint64_t shards; /* Mask of the shards whose position is not known to be reached. */
+    uint64_t cut;    /* Mask of those that had COMMIT_WAIT_CUT. */
+    uint64_t lsn[];
 };
-struct waiting_reply {
-    struct waiting_reply *next;
-    uint64_t conn_id;
-    uint32_t conn_index, place;
-    struct commit_wait commit_wait;
-    size_t len;
-    uint8_t wire[];
-};
-
-/* A connection's output from stream offset `from` on waits for this mark's commit wait (its WAL
- * positions), and for those of the earlier marks. */
-struct far_mark {
-    struct far_mark *next;
-    uint64_t from;
-    /* The loop iteration that made the mark. Replies of one iteration share a mark. */
-    uint64_t turn;
-    struct commit_wait commit_wait;
+struct held_pushes {
+    struct held_pushes *next;
+    uint64_t lsn;
+    struct push *list;
 };
 
-enum verdict { COMMIT_WAIT_WAITS, COMMIT_WAIT_INSIDE, COMMIT_WAIT_BROKEN };
-
-static struct commit_waits *commit_waits_of(const struct worker *w)
+static size_t mark_bytes(void)
 {
-    return part_state(w, commit_wait);
+    return sizeof(struct commit_mark) + node.shards * sizeof(uint64_t);
 }
 
-bool commit_wait_holds(const struct worker *w)
+/* Without a tracker there is one shard, or the WALs were switched off after they were written. */
+static bool is_reached(const struct worker *w, uint32_t shard, uint64_t lsn)
 {
-    return commit_waits_of(w)->replies != NULL || w->far_commit_waits != NULL;
+    assert_slow(shard < node.shards && !(lsn & COMMIT_WAIT_CUT));
+    if (shard == w->index) return shard_released(&w->shard) >= lsn;
+    return node.track == NULL || journal_track_cut(journal_track_shared(node.track), shard) >= lsn;
 }
 
-/* With one shard there is no tracker, and the cut is that shard's own WAL. */
-static bool reached(const struct worker *w, const struct commit_wait *h, uint32_t shard)
-{
-    if (node.track == NULL) return shard_released(&w->shard) >= h->lsn[shard];
-    return journal_track_cut(journal_track_shared(node.track), shard) >= h->lsn[shard];
-}
-
-static enum verdict judge(const struct worker *w, const struct commit_wait *h)
+/* A full disk may recover, so a reply goes on waiting for that WAL. But while any WAL is broken, the
+ * cut may never advance. The worker handles failures of its own WAL (commit_wait_fail()). */
+static bool is_hopeless(const struct worker *w, const struct commit_mark *m)
 {
     uint64_t broken =
         node.track != NULL ? journal_track_broken(journal_track_shared(node.track)) : 0;
-    enum verdict v = COMMIT_WAIT_INSIDE;
-    for (uint64_t left = h->shards; left != 0; left &= left - 1) {
-        uint32_t shard = (uint32_t)__builtin_ctzll(left);
-        if (reached(w, h, shard)) continue;
-        if (broken != 0) return COMMIT_WAIT_BROKEN;
-        v = COMMIT_WAIT_WAITS;
-    }
-    return v;
+    uint64_t others = m->shards & ~shard_bit(w->index);
+    return unlikely(broken != 0) &&
+           ((others & m->cut) != 0 || ((others & broken) != 0 && node.shared.refuse_rc == RC_IO));
 }
 
-/* Checks the commit wait's WAL positions. If the reply must wait, subscribes to those WALs and checks
- * again, so that no progress is missed. */
-static enum verdict watch(struct worker *w, const struct commit_wait *h)
+static uint64_t unreached(const struct worker *w, const struct commit_mark *m)
 {
-    enum verdict v = judge(w, h);
-    if (v != COMMIT_WAIT_WAITS || node.track == NULL) return v;
-    journal_track_watch(node.track, h->shards, w->index);
-    return judge(w, h);
+    uint64_t shards = m->shards;
+    EACH_SHARD (i, m->shards)
+        if (is_reached(w, i, m->lsn[i])) shards &= ~shard_bit(i);
+    return shards;
 }
 
-/* Fills the placeholder. An EXEC that includes connection commands runs those next. */
-static void answer(struct conn *c, uint32_t place, struct bytes wire)
-{
-    assert(conn_pend_at(c, place) != NULL && conn_pend_at(c, place)->parts_left > 0);
-    if (unlikely(conn_pend_at(c, place)->join != NULL))
-        multi__join(c, place, wire);
-    else
-        conn_answer(c, place, wire);
-}
+/* ---- Beginning to wait */
 
-static void answer_unknown(struct conn *c, uint32_t place)
+static struct commit_mark *add_mark(struct conn *c, uint64_t from)
 {
-    static const char text[] = OUTCOME_UNKNOWN;
-    shard_count_error(&c->worker->shard, (const uint8_t *)text, sizeof text - 1);
-    answer(c, place, bytes_view(text, sizeof text - 1));
-}
-
-void hold_answer(struct conn *c, uint32_t place, const struct commit_wait *h, struct bytes wire)
-{
-    assert(worker_is_held(c->worker) && h->shards >> (node.shards - 1) <= 1);
+    assert_slow(c->marks == NULL || c->marks->last->from <= from);
     struct worker *w = c->worker;
-    enum verdict v = likely(h->shards == 0) ? COMMIT_WAIT_INSIDE : watch(w, h);
-    if (v == COMMIT_WAIT_INSIDE) {
-        answer(c, place, wire);
-        return;
+    struct commit_mark *m = mem_alloc(MEM_CONN, mark_bytes());
+    *m = (struct commit_mark){.last = m, .from = from, .turn = w->shard.reactor.turns};
+    if (c->marks != NULL) return c->marks->last = c->marks->last->next = m;
+    c->open_end = from;
+    c->commit_next = w->awaits_commit;
+    w->awaits_commit = c;
+    return c->marks = m;
+}
+
+void commit_wait_begin(struct conn *c, size_t from, uint32_t shard, uint64_t lsn)
+{
+    assert_slow(worker_is_held(c->worker) && from <= c->out.len && shard < node.shards);
+    if (c->flags & CONN_CLOSING) return;
+    struct commit_mark *m = c->marks != NULL ? c->marks->last : NULL;
+    if (m == NULL || m->turn != c->worker->shard.reactor.turns)
+        m = add_mark(c, c->out_begin + from);
+    assert_slow(m->from <= c->out_begin + from);
+    if (lsn & COMMIT_WAIT_CUT) m->cut |= shard_bit(shard);
+    lsn &= ~COMMIT_WAIT_CUT;
+    if (!(m->shards >> shard & 1) || lsn > m->lsn[shard]) m->lsn[shard] = lsn;
+    m->shards |= shard_bit(shard);
+}
+
+/* The pushes were made in this loop iteration, so the WAL's current end covers their causes. */
+bool commit_wait_hold_pushes(struct worker *w, struct push *list)
+{
+    assert_slow(worker_is_held(w));
+    uint64_t lsn = shard_commit_lsn(&w->shard);
+    if (likely(!w->shard.waits) || lsn <= shard_released(&w->shard)) return false;
+    struct held_pushes *h = mem_alloc(MEM_REPLY, sizeof *h);
+    *h = (struct held_pushes){.lsn = lsn, .list = list};
+    *w->held_pushes_tail = h;
+    w->held_pushes_tail = &h->next;
+    return true;
+}
+
+/* ---- Ending a wait */
+
+static void release_pushes(struct worker *w, uint64_t lsn)
+{
+    assert_slow(*w->held_pushes_tail == NULL);
+    for (struct held_pushes *h; (h = w->held_pushes) != NULL && h->lsn <= lsn;) {
+        w->held_pushes = h->next;
+        if (h->next == NULL) w->held_pushes_tail = &w->held_pushes;
+        push_let_go(w, h->list);
+        mem_free(MEM_REPLY, h, sizeof *h);
     }
-    if (v == COMMIT_WAIT_BROKEN) {
-        answer_unknown(c, place);
-        return;
-    }
-    struct waiting_reply *r = mem_alloc(MEM_REPLY, sizeof *r + wire.len);
-    struct commit_waits *commit_waits = commit_waits_of(w);
-    *r = (struct waiting_reply){.next = commit_waits->replies,
-                                .conn_id = c->id,
-                                .conn_index = c->index,
-                                .place = place,
-                                .commit_wait = *h,
-                                .len = wire.len};
-    if (wire.len > 0) memcpy(r->wire, wire.data, wire.len);
-    commit_waits->replies = r;
 }
 
 static void drop_mark(struct conn *c)
 {
-    assert(c->far_marks != NULL && worker_is_held(c->worker));
-    struct far_mark *m = c->far_marks;
-    c->far_marks = m->next;
-    if (m->next != NULL)
-        c->far_from = m->next->from;
-    else
-        c->far_newest = NULL;
-    mem_free(MEM_CONN, m, sizeof *m);
+    assert_slow(c->marks != NULL && c->open_end >= c->out_begin);
+    struct commit_mark *m = c->marks;
+    c->marks = m->next;
+    if (m->next != NULL) {
+        m->next->last = m->last;
+        c->open_end = m->next->from;
+    }
+    mem_free(MEM_CONN, m, mark_bytes());
 }
 
-static void drop_marks(struct conn *c)
+/* Appends one OUTCOME_UNKNOWN error to `out` for each reply in `replies`. Push messages are
+ * copied unchanged. */
+static void add_unknown(struct conn *c, const uint8_t *replies, size_t len, struct buf *out)
 {
-    if (c->far_marks == NULL) return;
-    struct conn **link = &c->worker->far_commit_waits;
-    while (*link != c)
-        link = &(*link)->far_next;
-    *link = c->far_next;
-    while (c->far_marks != NULL)
+    for (size_t at = 0; at < len;) {
+        int64_t one = resp_value_skip(replies + at, len - at);
+        assert(one > 0);
+        bool is_push = replies[at] == '>';
+        struct bytes wire =
+            is_push ? bytes_view(replies + at, (size_t)one) : BYTES_LIT(OUTCOME_UNKNOWN);
+        buf_add_bytes(out, wire);
+        if (!is_push) shard_count_error(&c->worker->shard, wire.data, wire.len);
+        at += (size_t)one;
+    }
+}
+
+/* Replaces the waiting replies, including those that are held behind an unanswered request. */
+COLD static void fail_output(struct conn *c)
+{
+    size_t at = (size_t)(c->open_end - c->out_begin);
+    struct buf out = {.tag = MEM_CONN}, held = {.tag = MEM_CONN};
+    assert(at <= c->out.len);
+    buf_add(&out, c->out.data, at);
+    if (at < c->out.len) add_unknown(c, c->out.data + at, c->out.len - at, &out);
+    for (uint32_t i = 0; i < c->pends_count; i++) {
+        struct pend *p = conn_pend_at(c, c->pends_head + i);
+        size_t start = held.len;
+        p->failed = p->join != NULL;
+        if (!p->is_ready) continue;
+        if (p->len > 0) add_unknown(c, c->held.data + p->off, p->len, &held);
+        p->off = start;
+        p->len = held.len - start;
+    }
+    buf_free(&c->out);
+    buf_free(&c->held);
+    c->out = out;
+    c->held = held;
+    c->held_bytes = held.len;
+    while (c->marks != NULL)
         drop_mark(c);
+    conn__dirty(c);
 }
 
-static struct far_mark *mark_from(struct conn *c, size_t start)
+static void look_at_marks(struct conn *c, uint64_t failed)
 {
-    struct worker *w = c->worker;
-    /* These marks are stale, because their replies have already failed. */
-    if (unlikely(c->far_marks != NULL && c->far_from == FAR_NONE)) drop_marks(c);
-    if (c->far_newest != NULL && c->far_newest->turn == w->shard.reactor.turns)
-        return c->far_newest;
-    struct far_mark *m = mem_alloc(MEM_CONN, sizeof *m);
-    m->next = NULL;
-    m->from = c->out_begin + start;
-    m->turn = w->shard.reactor.turns;
-    m->commit_wait.shards = 0;
-    if (c->far_newest != NULL) return c->far_newest = c->far_newest->next = m;
-    c->far_from = m->from;
-    c->far_next = w->far_commit_waits;
-    w->far_commit_waits = c;
-    return c->far_marks = c->far_newest = m;
-}
-
-void commit_wait_output(struct conn *c, const struct commit_wait *h, size_t start)
-{
-    assert_slow(c->pends_count == 0 && start <= c->out.len);
-    if (likely(h->shards == 0) || (c->flags & CONN_CLOSING)) return;
-    struct commit_wait *all = &mark_from(c, start)->commit_wait;
-    all->shards |= h->shards;
-    EACH_SHARD (i, h->shards)
-        all->lsn[i] = h->lsn[i];
-}
-
-/* Releases c's output as far as its commit waits allow. With `fails`, output that still waits
- * becomes errors. Marks are stale if their replies have already failed with this shard's own
- * WAL. */
-static void look_at_marks(struct worker *w, struct conn *c, bool fails)
-{
-    assert(c->worker == w && (c->far_from == FAR_NONE || c->far_from >= c->out_begin));
-    enum verdict v = COMMIT_WAIT_INSIDE;
-    while (c->far_marks != NULL && c->far_from != FAR_NONE &&
-           (v = watch(w, &c->far_marks->commit_wait)) == COMMIT_WAIT_INSIDE) {
+    assert_slow(c->marks != NULL && c->open_end == c->marks->from);
+    for (struct commit_mark *m = c->marks; m != NULL; m = m->next) {
+        /* A failed WAL no longer makes replies wait, which must not count as having reached. */
+        m->shards = unreached(c->worker, m) | (m->shards & failed);
+    }
+    while (c->marks != NULL && c->marks->shards == 0) {
         drop_mark(c);
         conn__dirty(c);
     }
-    if (v == COMMIT_WAIT_WAITS && !fails) return;
-    if (v != COMMIT_WAIT_INSIDE) conn__fail_output(c);
-    while (c->far_marks != NULL)
-        drop_mark(c);
-    c->far_from = FAR_NONE;
-}
-
-static void look_at_output(struct worker *w, bool fails)
-{
-    for (struct conn **link = &w->far_commit_waits, *c; (c = *link) != NULL;) {
-        look_at_marks(w, c, fails);
-        if (c->far_marks == NULL)
-            *link = c->far_next;
-        else
-            link = &c->far_next;
-    }
-}
-
-void commit_wait_look_at_output(struct worker *w)
-{
-    look_at_output(w, false);
-}
-
-void commit_wait_reply(struct conn *c, const struct commit_wait *h, struct reply *reply,
-                       size_t start)
-{
-    assert(start <= reply->out->len);
-    if (likely(h->shards == 0) || reply->out == &c->out) {
-        if (h->shards != 0) commit_wait_output(c, h, start);
-        conn_reply_end(c, reply, start);
+    for (const struct commit_mark *m = c->marks; m != NULL; m = m->next) {
+        if (likely(!(m->shards & failed)) && !is_hopeless(c->worker, m)) continue;
+        fail_output(c);
         return;
     }
-    struct buf out;
-    buf_init(&out, MEM_REPLY);
-    buf_add(&out, reply->out->data + start, reply->out->len - start);
-    reply->out->len = start;
-    hold_answer(c, conn_pend(c, 1, NULL), h, buf_bytes(&out));
-    buf_free(&out);
 }
 
-static void let_go(struct worker *w, struct waiting_reply *r, bool inside)
+static void look(struct worker *w, uint64_t failed)
 {
-    assert(worker_is_self(w));
-    struct conn *c = dispatch__conn(w, r->conn_index, r->conn_id);
-    if (c != NULL) {
-        if (inside)
-            answer(c, r->place, bytes_view(r->wire, r->len));
+    assert_slow(worker_is_held(w));
+    for (struct conn **link = &w->awaits_commit, *c; (c = *link) != NULL;) {
+        look_at_marks(c, failed);
+        if (c->marks == NULL)
+            *link = c->commit_next;
         else
-            answer_unknown(c, r->place);
+            link = &c->commit_next;
     }
-    mem_free(MEM_REPLY, r, sizeof *r + r->len);
+    release_pushes(w, failed >> w->index & 1 ? UINT64_MAX : shard_released(&w->shard));
 }
 
 void commit_wait_look(struct worker *w)
 {
-    struct commit_waits *commit_waits = commit_waits_of(w);
-    struct waiting_reply *list = commit_waits->replies;
-    if (unlikely(w->far_commit_waits != NULL)) look_at_output(w, false);
-    if (likely(list == NULL)) return;
-    assert(worker_is_self(w));
-    commit_waits->replies = NULL;
-    while (list != NULL) {
-        struct waiting_reply *r = list;
-        list = r->next;
-        enum verdict v = watch(w, &r->commit_wait);
-        if (v != COMMIT_WAIT_WAITS) {
-            let_go(w, r, v == COMMIT_WAIT_INSIDE);
-            continue;
-        }
-        r->next = commit_waits->replies;
-        commit_waits->replies = r;
-    }
+    look(w, 0);
 }
 
+void commit_wait_fail(struct worker *w, uint64_t shards)
+{
+    look(w, shards);
+}
+
+/* It subscribes to the WALs before it reads their positions, so that no progress is missed. */
 bool commit_wait_pending(const struct worker *w)
 {
-    for (const struct waiting_reply *r = commit_waits_of(w)->replies; r != NULL; r = r->next)
-        if (judge(w, &r->commit_wait) != COMMIT_WAIT_WAITS) return true;
-    for (const struct conn *c = w->far_commit_waits; c != NULL; c = c->far_next)
-        if (judge(w, &c->far_marks->commit_wait) != COMMIT_WAIT_WAITS) return true;
+    uint64_t watched = shard_bit(w->index);
+    for (const struct conn *c = w->awaits_commit; c != NULL; c = c->commit_next) {
+        if (node.track != NULL)
+            journal_track_watch(node.track, c->marks->shards & ~watched, w->index);
+        watched |= c->marks->shards;
+        if (unreached(w, c->marks) == 0 || is_hopeless(w, c->marks)) return true;
+    }
     return false;
 }
 
-void commit_wait_fail_all(struct worker *w)
+void commit_wait_forget(struct conn *c)
 {
-    assert(worker_is_self(w));
-    struct commit_waits *commit_waits = commit_waits_of(w);
-    look_at_output(w, true);
-    while (commit_waits->replies != NULL) {
-        struct waiting_reply *r = commit_waits->replies;
-        commit_waits->replies = r->next;
-        let_go(w, r, false);
-    }
+    assert_slow(worker_is_held(c->worker));
+    if (c->marks == NULL) return;
+    struct conn **link = &c->worker->awaits_commit;
+    while (*link != c)
+        link = &(*link)->commit_next;
+    *link = c->commit_next;
+    while (c->marks != NULL)
+        drop_mark(c);
 }
-
-const struct worker_part commit_wait_part = {.state_bytes = sizeof(struct commit_waits),
-                                             .iteration_begin = commit_wait_look,
-                                             .pending = commit_wait_pending,
-                                             .conn_closed = drop_marks};

@@ -8,32 +8,13 @@
 #include "node/dispatch/admit.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/borrow.h"
-#include "node/dispatch/drop.h"
-#include "node/dispatch/multishard_priv.h"
+#include "node/dispatch/dispatch_priv.h"
+#include "shard/base/planted.h"
 #include "shard/exec/links.h"
 
 const struct effect_feed *dispatch_feed;
 
 /* ---- Running a request of one of this worker's connections */
-
-void dispatch__stall(struct worker *w, struct conn *c, uint32_t flag)
-{
-    assert(c->worker == w && flag != 0 && (flag & ~(uint32_t)CONN_WAITS) == 0);
-    c->flags |= flag;
-    c->skip_batch = w->batch_id;
-}
-
-void dispatch__take_along(struct conn *c, struct queued *q, uint32_t calls)
-{
-    assert_slow(calls > 0 && q[calls - 1].conn == c && q[calls - 1].end >= q->end);
-    size_t end = q[calls - 1].end;
-    q->end = end;
-    c->commands += calls - 1;
-    for (uint32_t i = 1; i < calls; i++) {
-        q[i].rq.argc = 0;
-        q[i].end = end;
-    }
-}
 
 void dispatch__refusal_end(struct conn *c, const struct reply *reply, size_t start)
 {
@@ -50,158 +31,166 @@ void dispatch__reply_error(struct conn *c, const char *error)
     dispatch__refusal_end(c, &reply, start);
 }
 
-void dispatch__reply_end(struct worker *w, struct conn *c, const struct reply *reply, size_t start)
+void dispatch__reply_end(struct conn *c, const struct shard *s, const struct reply *reply,
+                         size_t start)
 {
     assert_slow(start <= reply->out->len);
     if (unlikely(reply->errored))
-        shard_count_error(&w->shard, reply->out->data + start, reply->out->len - start);
-    if (unlikely(w->shard.commit_lsn > c->commit_lsn)) c->commit_lsn = w->shard.commit_lsn;
+        shard_count_error(&c->worker->shard, reply->out->data + start, reply->out->len - start);
+    uint64_t lsn = commit_wait_needed(s, s->commit_lsn);
+    if (unlikely(lsn != 0)) commit_wait_begin(c, commit_wait_from(c, reply, start), s->index, lsn);
     conn_reply_end(c, reply, start);
 }
 
-/* Runs a request on this worker's shard, where none of its keys is locked. */
-HOT_INLINE void run_unlocked(struct worker *w, struct conn *c, struct request *rq)
+void dispatch_conn_closes(struct conn *c)
 {
-    assert_slow(worker_is_self(w) && !w->hold.on);
+    assert_slow(worker_is_held(c->worker) && c->worker->returned >= c->returned_count);
+    commit_wait_forget(c);
+    backpressure__leave(c);
+    for (uint32_t i = 0; i < c->pends_count; i++) {
+        struct pend *p = conn_pend_at(c, c->pends_head + i);
+        if (p->join != NULL) multi__join_drop(p->join);
+        if (p->returned != NULL) answer__drop_returned(p->returned);
+    }
+    c->worker->returned -= c->returned_count;
+    c->returned_count = 0;
+}
+
+HOT_INLINE void run_and_reply(struct conn *c, const struct request *rq, struct shard *s)
+{
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
-    rq->key.db = c->session.db;
-    rq->access = c->session.access;
-    shard_run(&w->shard, rq, &reply);
-    dispatch__reply_end(w, c, &reply, start);
-    if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
+    shard_run(s, rq, &reply);
+    dispatch__reply_end(c, s, &reply, start);
+    if (shard_has_ready(s)) shard_serve_waiters(s);
 }
 
-HOT_INLINE void run_here(struct worker *w, struct conn *c, struct request *rq)
+/* Runs a request on this worker's shard or on a borrowed one. None of its keys is locked. */
+HOT_INLINE void run_in_place(struct worker *w, struct conn *c, const struct request *rq,
+                             struct worker *owner)
 {
-    if (unlikely(!sched_is_empty(&w->shard.sched))) {
-        rq->key.db = c->session.db;
-        rq->access = c->session.access;
-        if (wait__here(w, c, rq)) return;
-    }
-    run_unlocked(w, c, rq);
-}
-
-void dispatch__run_there(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
-{
-    assert_slow(shard != w->index);
-    if (!backpressure__has(w, shard)) {
-        backpressure__stall(w, c, shard);
+    assert_slow(worker_is_self(w) && worker_is_held(owner) && !w->hold.on);
+    if (likely(owner == w)) {
+        run_and_reply(c, rq, &w->shard);
         return;
     }
-    rq->key.db = c->session.db;
-    rq->access = c->session.access;
-    bool alone = c->pends_count == 0 || c->pends_shard == shard;
-    uint32_t pend = conn_pend(c, 1, NULL);
-    if (alone) c->pends_shard = (uint8_t)shard;
-    message__send_request(w, shard, rq, c, pend, 0);
+    struct slab *own = borrow__enter(w, owner);
+    run_and_reply(c, rq, &owner->shard);
+    borrow__leave(w, owner, own);
+    if (unlikely(owner->shard.awaits_commit)) borrow__keep(w);
 }
 
-/* Runs a request on a borrowed shard. */
-HOT_INLINE void run_borrowed(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
-{
-    struct shard *owner = borrow__core(w, shard);
-    size_t start;
-    struct reply reply = conn__reply_begin(c, &start);
-    rq->key.db = c->session.db;
-    rq->access = c->session.access;
-    borrow__run(w, shard, rq, &reply);
-    if (unlikely(reply.errored))
-        shard_count_error(owner, reply.out->data + start, reply.out->len - start);
-    borrow__reply_end(w, c, owner, &reply, start);
-}
+/* ---- Choosing between taking a shard's token and sending it a message */
 
 /* A command that takes this long on average is worth a wakeup. Borrowing would keep two threads
  * from their clients. */
 #define SLOW_COMMAND_NS 10000u
 
-bool dispatch__borrows(struct worker *w, const struct request *rq, uint32_t shard)
+static bool is_left_to_owner(const struct worker *w, const struct request *rq, uint32_t shard)
 {
     uint32_t active = atomic_load_explicit(&node.active, memory_order_relaxed);
-    if (active > 1 && shard < active && config.threads != THREADS_ALL) {
-        const struct shard_cmd_stats *s = &w->shard.cmd_stats[rq->spec->id];
-        if (clock_ticks_to_ns(s->ticks) > s->calls * SLOW_COMMAND_NS) return false;
-    }
-    return borrow__take(w, shard);
+    const struct shard_cmd_stats *s = &w->shard.cmd_stats[rq->spec->id];
+    return active > 1 && shard < active && config.threads != THREADS_ALL &&
+           clock_ticks_to_ns(s->ticks) > s->calls * SLOW_COMMAND_NS;
 }
 
-HOT_INLINE void run_on_inline(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
+bool dispatch__borrows(struct worker *w, const struct request *rq, uint32_t shard)
 {
-    assert_slow(rq->spec->spread != SPREAD_KEY || rq->spec->keys.first <= 0 ||
-                (rq->spec->flags & CMD_MOVABLE_KEYS) ||
-                shard == slot_shard(slot_of_key(rq->argv[rq->spec->keys.first]), node.shards));
-    if (shard == w->index)
-        run_here(w, c, rq);
-    else if (dispatch__borrows(w, rq, shard))
-        run_borrowed(w, c, rq, shard);
-    else if (!write_batch__start(w, c, rq))
-        dispatch__run_there(w, c, rq, shard);
+    return !is_left_to_owner(w, rq, shard) && borrow__take(w, shard);
+}
+
+/* Returns the shards of the batch's remaining requests, or 0 if none of those would have to wait for
+ * the answer to q, which is for `shard`. */
+static uint64_t shards_of_pipelines(const struct worker *w, const struct queued *q, uint32_t shard)
+{
+    const struct conn *c = q->conn;
+    uint64_t shards = shard_bit(shard);
+    bool is_followed = false;
+    while (++q < w->batch + w->batch_count && (is_followed || q->conn == c)) {
+        bool has_key = q->conn != NULL && q->rq.spec != NULL && request_has_key(&q->rq);
+        uint32_t other = worker_shard_of(w, q->rq.key.slot);
+        is_followed |= !has_key || other != shard;
+        if (has_key) shards |= shard_bit(other);
+    }
+    return is_followed ? shards : 0;
+}
+
+/* Under `pipeline-order strict` a pipeline would need a round trip at every change of shard.
+ * Instead, one crossing takes the shards for the rest of the batch. */
+bool dispatch__takes(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
+{
+    assert_slow(shard != w->index && !w->hold.on);
+    if (c->pends_count == 0 && (w->borrowed >> shard & 1)) return true;
+    if (dispatch__borrows(w, rq, shard)) return true;
+    if (!config.strict_order || planted(ORDER_IGNORED) || c->pends_count > 0 || node_loading() ||
+        is_left_to_owner(w, rq, shard))
+        return false;
+    uint64_t shards = shards_of_pipelines(w, container_of(rq, struct queued, rq), shard);
+    if (shards == 0 || hold_begin_soon(w, shards) != HOLD_TAKEN) return false;
+    hold_end(w);
+    return w->borrowed >> shard & 1;
 }
 
 static void run_on(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
 {
-    run_on_inline(w, c, rq, shard);
+    assert_slow(shard < node.shards && c->worker == w);
+    struct worker *owner = node.workers[shard];
+    bool is_here = owner == w || dispatch__takes(w, c, rq, shard);
+    if (unlikely(c->flags & CONN_CLOSING)) return;
+    if (!is_here)
+        message__send_request(c, rq, shard);
+    else if (!key_locks_any(&owner->shard.locks) || !locks__postpone(c, locks__met(w, rq)))
+        run_in_place(w, c, rq, owner);
 }
+
+/* ---- Finding the shards of a request */
 
 static bool reads_any_key(const struct request *rq)
 {
     return rq->spec->any_key != NULL && rq->spec->any_key(rq->argv, rq->argc);
 }
 
-/* Finds the keys by their key specifications. Returns true, with *shard_out set, if they are all
- * on one shard. */
-static bool one_shard_of_specs(struct worker *w, struct request *rq, uint32_t *shard_out)
+/* `keys` describes all keys unless they are movable. For ZUNIONSTORE it covers only the first. */
+static bool has_key_range(const struct cmd_spec *spec)
 {
-    uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
-    uint32_t n = spec_key_positions(rq->spec, rq->argv, rq->argc, at);
-    *shard_out = w->index; /* Without keys, or with bad arguments, the command runs here. */
-    if (n == 0) return true;
-    rq->key = db_key(rq->key.db, rq->argv[at[0]]);
-    if (reads_any_key(rq) && w->shard.count > 1) return false;
-    *shard_out = slot_shard(rq->key.slot, w->shard.count);
-    for (uint32_t i = 1; i < n; i++)
-        if (slot_shard(slot_of_key(rq->argv[at[i]]), w->shard.count) != *shard_out) return false;
-    return true;
-}
-
-static bool one_shard_of_many(struct worker *w, struct request *rq, uint32_t *shard_out)
-{
-    const struct cmd_spec *spec = rq->spec;
-    if (unlikely(links_shards(spec, rq->argv, rq->argc, &w->args) != 0)) return false;
-    /* `keys` describes all keys unless they are movable. For ZUNIONSTORE it covers only the
-     * first. */
-    if (spec->keys.first <= 0 || unlikely(spec->flags & CMD_MOVABLE_KEYS))
-        return one_shard_of_specs(w, rq, shard_out);
-    if (w->shard.count == 1) return true;
-    int64_t last = spec->keys.last >= 0 ? spec->keys.last : (int64_t)rq->argc + spec->keys.last;
-    if (last >= (int64_t)rq->argc) last = (int64_t)rq->argc - 1;
-    for (int64_t i = spec->keys.first + spec->keys.step; i <= last; i += spec->keys.step)
-        if (slot_shard(slot_of_key(rq->argv[i]), w->shard.count) != *shard_out) return false;
-    return true;
-}
-
-/* Returns true, with *shard_out set, if all keys of the request are on one shard. */
-HOT_INLINE bool one_shard(struct worker *w, struct request *rq, uint32_t *shard_out)
-{
-    const struct cmd_spec *spec = rq->spec;
-    *shard_out = worker_shard_of(w, rq->key.slot);
-    if (likely(spec->keys.first == spec->keys.last &&
-               !(spec->flags & (CMD_MOVABLE_KEYS | CMD_LINKED))) &&
-        spec->keys.first > 0)
-        return true;
-    return one_shard_of_many(w, rq, shard_out);
+    return spec->keys.first > 0 && likely(!(spec->flags & CMD_MOVABLE_KEYS));
 }
 
 uint64_t dispatch__shards_of(struct worker *w, const struct request *rq)
 {
-    uint64_t mask = links_shards(rq->spec, rq->argv, rq->argc, &w->args);
-    if (reads_any_key(rq)) return UINT64_MAX >> (64 - w->shard.count);
+    const struct cmd_spec *spec = rq->spec;
+    uint64_t all = shards_all(), mask = links_shards(spec, rq->argv, rq->argc, &w->args);
+    if (all == 1 || reads_any_key(rq)) return all;
+    if (has_key_range(spec)) {
+        int64_t last = spec->keys.last >= 0 ? spec->keys.last : (int64_t)rq->argc + spec->keys.last;
+        for (int64_t i = spec->keys.first; i <= last && i < rq->argc && mask != all;
+             i += spec->keys.step)
+            mask |= shard_bit(worker_shard_of(w, slot_of_key(rq->argv[i])));
+        return mask;
+    }
     uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
-    uint32_t n = spec_key_positions(rq->spec, rq->argv, rq->argc, at);
-    for (uint32_t i = 0; i < n; i++)
-        mask |= UINT64_C(1) << slot_shard(slot_of_key(rq->argv[at[i]]), w->shard.count);
+    uint32_t n = spec_key_positions(spec, rq->argv, rq->argc, at);
+    for (uint32_t i = 0; i < n && mask != all; i++)
+        mask |= shard_bit(worker_shard_of(w, slot_of_key(rq->argv[at[i]])));
     return mask;
 }
+
+/* Returns the shards of a request that is placed by its keys, and addresses its first key. */
+static uint64_t shards_by_keys(struct worker *w, struct request *rq)
+{
+    const struct cmd_spec *spec = rq->spec;
+    if (!has_key_range(spec)) {
+        uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
+        /* Without keys, or with bad arguments, the command runs here. */
+        if (spec_key_positions(spec, rq->argv, rq->argc, at) == 0) return shard_bit(w->index);
+        rq->key = db_key(rq->key.db, rq->argv[at[0]]);
+    } else if (spec->keys.first == spec->keys.last && !(spec->flags & CMD_LINKED)) {
+        return shard_bit(worker_shard_of(w, rq->key.slot));
+    }
+    return dispatch__shards_of(w, rq) | shard_bit(worker_shard_of(w, rq->key.slot));
+}
+
+/* ---- Connection commands */
 
 void dispatch__count_call(struct worker *w, const struct request *rq, uint64_t ticks,
                           uint64_t reply_bytes)
@@ -235,244 +224,115 @@ void dispatch__call(struct worker *w, struct conn *c, const struct request *rq, 
 
 static void run_conn(struct worker *w, struct conn *c, struct request *rq)
 {
-    /* A connection command, such as SELECT, runs only after all earlier requests are answered. */
-    if (c->pends_count > 0) {
-        dispatch__stall(w, c, CONN_WAIT_ORDER);
+    assert_slow(c->pends_count == 0);
+    bool exec = rq->spec->run_conn == multi__exec;
+    uint32_t full = backpressure__any_full(w);
+    if (unlikely(full != SHARDS_MAX)) {
+        backpressure__postpone(c, WAIT_MAILBOX, full);
         return;
     }
-    bool exec = rq->spec->run_conn == multi__exec;
     /* A slow command must not keep other shards borrowed. */
     if (!exec && !(rq->spec->flags & CMD_FAST)) borrow__give_back(w);
-    if (unlikely(exec) ? !multi__prepare_exec(w, c) : backpressure__must_wait(w, c)) return;
+    if (exec && !multi__prepare_exec(c, rq)) return;
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
     dispatch__call(w, c, rq, &reply);
     assert(!w->hold.on && !w->script.has_right);
-    if (reply.errored)
-        shard_count_error(&w->shard, reply.out->data + start, reply.out->len - start);
-    if (w->shard.waits && c->commit_lsn < shard_commit_lsn(&w->shard))
-        c->commit_lsn = shard_commit_lsn(&w->shard);
+    if (c->flags & CONN_CLOSING) return;
     /* If the command called worker_everywhere(), it has a placeholder and wrote nothing here. */
-    if (!(c->flags & CONN_CLOSING)) conn_reply_end(c, &reply, start);
+    w->shard.commit_lsn = shard_commit_lsn(&w->shard);
+    dispatch__reply_end(c, &w->shard, &reply, start);
 }
 
-/* If the request shares a key with one of c's transactions in flight, stalls c and returns true. */
-static bool held_back(struct worker *w, struct conn *c, const struct request *rq)
-{
-    if (likely(c->txns == 0) || !multishard__holds_back(w, c, rq)) return false;
-    dispatch__stall(w, c, CONN_WAIT_ORDER);
-    return true;
-}
-
-/* ---- pipeline-order strict
+/* ---- Placing a request
  *
- * A connection's requests must take effect in order, as on a single shard. Requests for one
- * shard run there in order, and optimistic reads finish in order (gather.c). Any other request
- * waits until those before it have run.
- *
- * Requests parsed after a waiting one have to be parsed again. To limit that waste, a connection
- * that has had to wait is parsed in steps. Each step ends with the first request that will have
- * to wait if the other shards are busy. That request's data is then already in the CPU cache
- * when it is retried. */
+ * Under `pipeline-order strict`, a connection's requests take effect in order, as on a single
+ * shard. Those for one shard run there in order. Any other waits until all before it are
+ * answered. */
 
-/* Returns the one shard on which the request runs, or PENDS_MIXED. */
-static uint8_t kind_of(struct worker *w, struct request *rq)
+static void place_on(struct worker *w, struct conn *c, struct request *rq, uint64_t shards)
 {
-    uint32_t shard;
-    switch (rq->spec->spread) {
-    case SPREAD_CONN:
-        return (uint8_t)w->index;
-    case SPREAD_WAIT_READ:
-    case SPREAD_JOB:
-        if (block_may_wait(rq)) break;
-        __attribute__((fallthrough));
-    case SPREAD_KEY:
-    case SPREAD_SUM:
-    case SPREAD_GATHER:
-    case SPREAD_ALL_OK:
-    case SPREAD_ALL_NEW:
-        return one_shard(w, rq, &shard) ? (uint8_t)shard : PENDS_MIXED;
-    case SPREAD_WAIT:
-    case SPREAD_WAIT_MOVE:
-    case SPREAD_SCRIPT:
-    case SPREAD_EVERY_SUM:
-    case SPREAD_EVERY_CONCAT:
-    case SPREAD_EVERY_OK:
-    case SPREAD_CURSOR:
-    case SPREAD_FIRST:
-    case SPREAD_ANY:
-        break;
-    }
-    return PENDS_MIXED;
+    assert_slow(shards != 0);
+    uint32_t shard = (uint32_t)__builtin_ctzll(shards);
+    if ((shards & (shards - 1)) != 0)
+        cross__dispatch(w, c, rq, shards);
+    else if (c->pends_count > 0 && c->pends_shard != shard && config.strict_order &&
+             node.shards > 1 && !planted(ORDER_IGNORED))
+        conn_postpone(c, WAIT_ORDER);
+    else
+        run_on(w, c, rq, shard);
 }
 
-static uint8_t kind_of_pends(const struct conn *c)
+bool dispatch_slice(struct conn *c, const struct request *rq, const struct cmd_spec *slice)
 {
-    assert_slow(c->unran <= c->pends_count && c->gathers_count <= c->pends_count);
-    return c->pends_count == c->gathers_count ? PENDS_GATHERS : c->pends_shard;
+    assert_slow(spread_is_everywhere(slice));
+    struct request instead = *rq;
+    uint8_t reply_mode = c->session.reply_mode;
+    instead.spec = slice;
+    c->session.reply_mode = REPLY_OFF;
+    cross__dispatch(c->worker, c, &instead, shards_all());
+    c->session.reply_mode = reply_mode;
+    return !conn_is_postponed(c) && !(c->flags & CONN_CLOSING);
 }
 
-/* True if the request may be in flight together with requests of that enum pends_kind. */
-static bool may_join(struct worker *w, struct request *rq, uint8_t kind)
+static bool may_block(const struct conn *c, const struct request *rq)
 {
-    if (kind == PENDS_GATHERS) return gather__may(rq);
-    if (kind == PENDS_TOGETHER) return write_batch__may(w, rq);
-    return kind != PENDS_MIXED && kind == kind_of(w, rq);
-}
-
-COLD static bool waits_for_order(struct worker *w, struct conn *c, struct request *rq)
-{
-    if (!config.strict_order || w->shard.count == 1 || may_join(w, rq, kind_of_pends(c)))
-        return false;
-    c->steps = c->waits_runs = true;
-    dispatch__stall(w, c, CONN_WAIT_ORDER);
-    return true;
-}
-
-void dispatch_begin_step(struct conn *c)
-{
-    c->steps = config.strict_order;
-    c->step_kind = c->unran == 0 ? PENDS_NONE : kind_of_pends(c);
-}
-
-__attribute__((noinline)) bool dispatch_ends_step(struct worker *w, struct conn *c,
-                                                  struct request *rq)
-{
-    if (rq->spec == NULL) return false;
-    if (c->step_kind != PENDS_NONE) {
-        /* If the request cannot be in flight with the earlier ones, the step ends. Running the
-         * request will show whether it has to wait. */
-        c->steps = may_join(w, rq, c->step_kind);
-        return !c->steps;
-    }
-    uint8_t kind = kind_of(w, rq);
-    /* A request on this shard finishes before the next one starts, so it leaves step_kind
-     * unchanged. */
-    if (kind != w->index)
-        c->step_kind = gather__may(rq)           ? PENDS_GATHERS
-                       : write_batch__may(w, rq) ? PENDS_TOGETHER
-                                                 : kind;
-    return false;
-}
-
-/* Runs a single-key read that cannot be answered at once as an optimistic read, so that the
- * reads after it need not wait. Returns true if it did. */
-static bool glances(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
-{
-    if (!config.strict_order || !gather__may(rq)) return false;
-    if (c->gathers_count == 0 && (shard == w->index || dispatch__borrows(w, rq, shard)))
-        return false;
-    return gather__glance(w, c, rq);
-}
-
-void dispatch_everywhere(struct worker *w, struct conn *c, struct request *rq)
-{
-    if (!split__everywhere(w, c, rq)) run_here(w, c, rq);
-}
-
-HOT_INLINE void place_by_keys(struct worker *w, struct conn *c, struct request *rq)
-{
-    uint32_t shard;
-    if (unlikely(!one_shard(w, rq, &shard))) {
-        if (!held_back(w, c, rq)) cross__dispatch(w, c, rq, dispatch__shards_of(w, rq));
-        return;
-    }
-    if (unlikely(shard != w->index || c->pends_count > 0) && glances(w, c, rq, shard)) return;
-    if (!held_back(w, c, rq)) run_on_inline(w, c, rq, shard);
+    enum cmd_spread spread = rq->spec->spread;
+    if (spread != SPREAD_WAIT_READ && spread != SPREAD_JOB)
+        return spread == SPREAD_WAIT || spread == SPREAD_WAIT_MOVE;
+    return block_may_wait(rq) && !((rq->spec->flags & CMD_SELDOM_JOB) && (c->flags & CONN_TXN));
 }
 
 static void place(struct worker *w, struct conn *c, struct request *rq)
 {
-    assert_slow(!(c->flags & CONN_WAIT_KEYS));
-    uint32_t shard;
-    if (unlikely(c->unran > 0) && waits_for_order(w, c, rq)) return;
-    switch (rq->spec->spread) {
-    case SPREAD_CONN:
+    assert_slow(!conn_is_postponed(c) && !w->hold.on);
+    enum cmd_spread spread = rq->spec->spread;
+    bool blocks = may_block(c, rq);
+    rq->key.db = c->session.db;
+    rq->access = c->session.access;
+    /* A connection command, such as SELECT, or a blocking one runs after all earlier replies. */
+    if (c->pends_count > 0 && (spread == SPREAD_CONN || blocks))
+        conn_postpone(c, WAIT_ORDER);
+    else if (spread == SPREAD_CONN)
         run_conn(w, c, rq);
-        return;
-    case SPREAD_WAIT_READ:
-    case SPREAD_JOB:
-        if (block_may_wait(rq) && !((rq->spec->flags & CMD_SELDOM_JOB) && (c->flags & CONN_TXN))) {
-            block__place(w, c, rq);
-            return;
-        }
-        __attribute__((fallthrough));
-    case SPREAD_KEY:
-        place_by_keys(w, c, rq);
-        return;
-    case SPREAD_SCRIPT:
-        if (!held_back(w, c, rq)) script__place(w, c, rq);
-        return;
-    case SPREAD_WAIT:
-    case SPREAD_WAIT_MOVE:
+    else if (blocks)
         block__place(w, c, rq);
-        return;
-    case SPREAD_SUM:
-    case SPREAD_GATHER:
-    case SPREAD_ALL_OK:
-    case SPREAD_ALL_NEW:
-        if (!split__keys(w, c, rq, &shard) && !held_back(w, c, rq)) run_on(w, c, rq, shard);
-        return;
-    case SPREAD_EVERY_SUM:
-    case SPREAD_EVERY_CONCAT:
-    case SPREAD_EVERY_OK:
-        if (admit_passes(ADMIT_SLICES, c, rq) && !drop_in_slices(w, c, rq))
-            dispatch_everywhere(w, c, rq);
-        return;
-    case SPREAD_CURSOR:
-        if (held_back(w, c, rq)) return;
-        if (w->shard.count == 1)
-            run_here(w, c, rq);
-        else
-            scan__start(w, c, rq);
-        return;
-    case SPREAD_FIRST:
-        if (!held_back(w, c, rq)) run_on(w, c, rq, 0);
-        return;
-    case SPREAD_ANY: /* It deletes the expired keys that it meets, which key locks would forbid. */
-        if (w->shard.count == 1)
-            run_here(w, c, rq);
-        else
-            cross__dispatch(w, c, rq, shards_all());
-        return;
-    }
+    else if (spread == SPREAD_SCRIPT)
+        script__place(w, c, rq);
+    else if (spread == SPREAD_CURSOR)
+        place_on(w, c, rq, spread__scan_shards(rq, !(rq->access & ACCESS_SCOPED)));
+    else if (spread == SPREAD_FIRST)
+        place_on(w, c, rq, shard_bit(0));
+    else if (!spread_is_everywhere(rq->spec))
+        place_on(w, c, rq, shards_by_keys(w, rq));
+    else if (admit_at(ADMIT_SLICES, c, rq) == ADMISSION_RUN && !ask__runs_in_slices(c, rq))
+        place_on(w, c, rq, shards_all());
 }
 
-/* Handles a request inside MULTI or TXN. */
-static void run_in_multi(struct worker *w, struct queued *q)
+static void admit_and_place(struct worker *w, struct conn *c, struct request *rq)
 {
-    struct conn *c = q->conn;
-    const struct cmd_spec *spec = q->rq.spec;
-    assert_slow(!(c->flags & CONN_MULTI) != !(c->flags & CONN_TXN));
-    if (backpressure__behind(w) && spec != NULL && spec->run_conn == multi__exec &&
-        (c->flags & CONN_MULTI) && multi__writes(c)) {
-        backpressure__stall(w, c, ROOM_LOG);
-        return;
-    }
-    c->commands++;
-    w->running = c;
-    /* An earlier EXEC may have set this after its own turn, while it waited for a query. */
-    c->flags &= ~(uint32_t)CONN_RAN;
-    if (spec != NULL) c->last_spec = spec;
-    if (c->flags & CONN_TXN) {
-        if (admit_passes(ADMIT_TXN, c, &q->rq)) place(w, c, &q->rq);
-    } else if (!admit__request(w, c, &q->rq)) {
-        /* A stalled request was not refused. It is parsed again later. */
-        if (c->skip_batch != w->batch_id) multi__abort(c);
-    } else if (spec->flags & CMD_AT_ONCE)
-        place(w, c, &q->rq);
-    else
-        multi__queue(c, &q->rq);
-    if (c->skip_batch == w->batch_id && !(c->flags & CONN_RAN)) {
-        c->commands--;
-        return;
-    }
-    c->consumed = q->end;
+    assert_slow(c->waits == 0 && !((c->flags & CONN_MULTI) && (c->flags & CONN_TXN)));
+    enum admission outcome =
+        unlikely(c->flags & CONN_TXN) ? admit_at(ADMIT_TXN, c, rq) : admit__request(w, c, rq);
+    bool in_multi = c->flags & CONN_MULTI;
+    if (outcome == ADMISSION_RUN && (!in_multi || (rq->spec->flags & CMD_AT_ONCE)))
+        place(w, c, rq);
+    else if (outcome == ADMISSION_RUN)
+        multi__queue(c, rq);
+    else if (outcome != ADMISSION_WAIT && in_multi)
+        multi__abort(c);
+}
+
+/* True if the request may write now. Inside MULTI only EXEC does, and a TXN checks for itself. */
+static bool may_write(const struct conn *c, const struct cmd_spec *spec)
+{
+    if (c->flags & CONN_MULTI) return spec->run_conn == multi__exec && multi__writes(c);
+    return (spec->flags & MAY_WRITE) && !(c->flags & CONN_TXN);
 }
 
 /* Handles protocol errors and output over its allowance. Returns true if the request must not
  * run now. */
-HOT_INLINE bool may_not_run(struct worker *w, struct queued *q)
+HOT_INLINE bool may_not_run(struct queued *q)
 {
     struct conn *c = q->conn;
     if (unlikely(q->bad != NULL)) {
@@ -485,53 +345,36 @@ HOT_INLINE bool may_not_run(struct worker *w, struct queued *q)
     /* Small requests can have huge replies. Of 512 GETs of a megabyte each, one runs per
      * iteration. */
     if (unlikely(conn_output_bytes(c) > c->output_fits)) {
-        if (conn__look_at_memory(c))
-            /* Serve other clients first, and continue in the next iteration. */
-            c->skip_batch = w->batch_id;
-        else
-            dispatch__stall(w, c, CONN_WAIT_OUTPUT);
+        /* With enough memory, other clients are served first. */
+        conn_postpone(c, conn__look_at_memory(c) ? WAIT_TURN : WAIT_OUTPUT);
         return true;
     }
     return false;
 }
 
 /* With one of these flags, a connection's remaining requests in the batch are skipped. */
-#define CONN_STOPS (CONN_CLOSING | CONN_CLOSE_AFTER_REPLY | CONN_WAIT_KEYS | CONN_WAIT_ORDER)
+#define CONN_STOPS (CONN_CLOSING | CONN_CLOSE_AFTER_REPLY)
 
 __attribute__((noinline)) static void run_queued_conn(struct worker *w, struct queued *q)
 {
     struct conn *c = q->conn;
-    if (unlikely((c->flags & (CONN_STOPS | CONN_MULTI | CONN_TXN)) ||
-                 c->skip_batch == w->batch_id)) {
-        if ((c->flags & CONN_STOPS) || c->skip_batch == w->batch_id) {
-            /* The connection's wait may end before the batch does, but its later requests must
-             * still be skipped. */
-            c->skip_batch = w->batch_id;
-            return;
-        }
-        if (q->rq.argc > 0) {
-            if (!may_not_run(w, q)) run_in_multi(w, q);
-            return;
-        }
+    const struct cmd_spec *spec = q->rq.spec;
+    if (unlikely((c->flags & CONN_STOPS) || c->waits != 0)) {
+        /* The wait may end before the batch does, but the later requests must still be skipped. */
+        conn_postpone(c, WAIT_TURN);
+        return;
     }
-    if (unlikely(may_not_run(w, q))) return;
-    if (q->rq.argc > 0 && q->rq.spec != NULL && (q->rq.spec->flags & MAY_WRITE) &&
-        unlikely(backpressure__behind(w))) {
-        backpressure__stall(w, c, ROOM_LOG);
+    if (unlikely(may_not_run(q))) return;
+    if (spec != NULL && unlikely(backpressure__behind(w)) && may_write(c, spec)) {
+        backpressure__postpone(c, WAIT_LOG, 0);
         return;
     }
     if (likely(q->rq.argc > 0)) {
         c->commands++;
         w->running = c;
-        if (q->rq.spec != NULL) c->last_spec = q->rq.spec;
-        if (likely(admit__request(w, c, &q->rq))) {
-            if (likely(q->rq.spec->spread == SPREAD_KEY && c->unran == 0))
-                place_by_keys(w, c, &q->rq); /* A shortcut that saves the call of place(). */
-            else
-                place(w, c, &q->rq);
-        }
-        /* Stalled: the request is parsed again later. */
-        if (unlikely(c->skip_batch == w->batch_id)) {
+        if (spec != NULL) c->last_spec = spec;
+        admit_and_place(w, c, &q->rq);
+        if (unlikely(conn_is_postponed(c))) {
             c->commands--;
             return;
         }
@@ -547,34 +390,39 @@ HOT_INLINE bool is_unhindered(const struct worker *w, const struct conn *c,
                               const struct request *rq)
 {
     const uint32_t special = CONN_STOPS | CONN_MULTI | CONN_TXN | CONN_INSPECTED | CONN_OFFLOADS;
-    return admit__is_open(w, c) && ((c->flags & special) | c->pends_count | c->txns) == 0 &&
-           rq->spec != NULL && spec_is_simple(rq->spec, rq->argc) && c->skip_batch != w->batch_id &&
-           conn_output_bytes(c) <= c->output_fits && sched_is_empty(&w->shard.sched) &&
+    return admit__is_open(w, c) && ((c->flags & special) | c->pends_count | c->waits) == 0 &&
+           rq->spec != NULL && spec_is_simple(rq->spec, rq->argc) &&
+           conn_output_bytes(c) <= c->output_fits &&
            !((rq->spec->flags & MAY_WRITE) && backpressure__behind(w));
 }
 
-/* Returns false, with nothing done, if the key's shard is another's and cannot be borrowed. */
+/* Returns false, with nothing done, if the key's shard has key locks or cannot be borrowed. */
 HOT_INLINE bool run_unhindered(struct worker *w, struct conn *c, struct queued *q)
 {
     uint32_t shard = worker_shard_of(w, q->rq.key.slot);
-    assert_slow(q->bad == NULL && c->unran == 0 && c->consumed <= q->end);
-    if (unlikely(shard != w->index) && !dispatch__borrows(w, &q->rq, shard)) return false;
+    struct worker *owner = w;
+    assert_slow(q->bad == NULL && c->consumed <= q->end);
+    if (shard != w->index) {
+        if (!(w->borrowed >> shard & 1) && !dispatch__borrows(w, &q->rq, shard)) return false;
+        owner = w->peers[shard].worker;
+    }
+    if (key_locks_any(&owner->shard.locks)) return false;
     c->commands++;
     c->last_spec = q->rq.spec;
     w->running = c;
-    if (likely(shard == w->index))
-        run_unlocked(w, c, &q->rq);
-    else
-        run_borrowed(w, c, &q->rq, shard);
+    q->rq.key.db = c->session.db;
+    q->rq.access = c->session.access;
+    run_in_place(w, c, &q->rq, owner);
     c->consumed = q->end;
     return true;
 }
 
-/* ---- Running requests from other workers */
+/* ---- Running the batch */
 
-void dispatch__run_peer(struct worker *w, struct queued *q)
+__attribute__((noinline)) static void run_queued_peer(struct worker *w, struct queued *q)
 {
-    assert_slow(worker_is_held(w) && q->conn == NULL && w->part_reply.len == 0);
+    assert_slow(q->from != w->index && w->part_reply.len == 0);
+    if (answer__gave_back(w, q)) return;
     struct reply reply = {.out = &w->part_reply, .proto = q->proto};
     worker_runs_for(w, asker_of(q));
     if (unlikely(q->rq.spec->spread == SPREAD_SCRIPT))
@@ -584,42 +432,8 @@ void dispatch__run_peer(struct worker *w, struct queued *q)
     worker_runs_for_nobody(w);
     if (unlikely(reply.errored))
         shard_count_error(&w->shard, w->part_reply.data, w->part_reply.len);
-    answer__send(w, q, &w->part_reply);
+    answer__send(w, q);
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
-    if (unlikely(q->block != NULL)) {
-        mem_free(MEM_REPLY, q->block, q->block_bytes);
-        answer__took_block(w, q);
-    }
-}
-
-/* True if a peer's write should be sent back because the WAL has fallen behind within this
- * batch. Short requests such as COPY or scripts may log much. Each connection's first request
- * still runs, so that a pipeline of such writes cannot starve other clients. */
-static bool outruns_log(const struct worker *w, const struct queued *q)
-{
-    if (likely(!w->shard.awaits_commit) || !(q->rq.spec->flags & MAY_WRITE) || q == w->batch)
-        return false;
-    return q[-1].conn == NULL && q[-1].conn_id == q->conn_id && journal_behind(w->shard.journal);
-}
-
-__attribute__((noinline)) static void run_queued_peer(struct worker *w, struct queued *q)
-{
-    assert_slow(q->from != w->index);
-    if (q->rq.argc == 0) {
-        multishard__arrive(w, q);
-        return;
-    }
-    if (q->known.hashes != NULL) {
-        gather__serve(w, q);
-        return;
-    }
-    if (unlikely(w->peers[q->from].over > 0) && answer__gave_back(w, q)) return;
-    if (unlikely(outruns_log(w, q))) {
-        answer__give_back_round(w, q);
-        return;
-    }
-    if (unlikely(!sched_is_empty(&w->shard.sched)) && wait__peer(w, q)) return;
-    dispatch__run_peer(w, q);
 }
 
 /* The whole short path is inlined here, up to the command's own function. */
@@ -627,7 +441,8 @@ __attribute__((flatten)) static void run_group(struct worker *w, struct queued *
 {
     for (const struct queued *end = q + n; q < end; q++) {
         if (unlikely(w->shard.ticks > w->due_ticks)) worker_see_to_due(w);
-        if (hold_is_wanted(w)) {
+        /* A crossing for which other threads pause is not cut short. It ends in time. */
+        if (hold_is_wanted(w) && w->paused == 0) {
             w->in_turn = NULL;
             hold_yield(w);
         }
@@ -651,6 +466,7 @@ void dispatch_run(struct worker *w)
     /* The connection may be freed by the next iteration. Code outside a batch sets `running`
      * itself. */
     w->running = w->in_turn = NULL;
+    if (block_has_kept(w)) block_serve_kept(w);
     borrow__give_back(w);
     assert_slow(!w->hold.on && !w->script.widened);
 }

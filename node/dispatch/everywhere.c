@@ -4,7 +4,7 @@
  * connection's worker. */
 #include "node/dispatch/backpressure.h"
 #include "node/dispatch/borrow.h"
-#include "node/dispatch/multishard_priv.h"
+#include "node/dispatch/dispatch_priv.h"
 #include "shard/exec/engines.h"
 
 #define MOVED_BYTES_MIN (256u << 10)
@@ -113,21 +113,17 @@ static struct everywhere *everywhere_new(const struct call *call, everywhere_joi
     }
     a->open = e;
     e->in_exec = c->in_exec;
-    e->element = c->exec_element;
-    e->pend = c->in_exec ? c->exec_pend : conn_pend(c, 1, NULL);
-    if (e->in_exec) multi__element_due(c);
+    if (e->in_exec)
+        multi__element_due(c, &e->pend, &e->element);
+    else
+        e->pend = conn_pend(c);
     return e;
 }
 
 static void send_everywhere(struct worker *w, uint32_t to, struct everywhere *e)
 {
     assert(to != w->index && e->asker == w->index);
-    struct peer *p = &w->peers[to];
-    struct msg_request *m = mailbox_reserve(p->requests_out, sizeof *m);
-    assert(m != NULL); /* run_conn() has checked for space. */
-    *m = (struct msg_request){.kind = MSG_EVERYWHERE, .everywhere = e};
-    message__push(w, p, sizeof *m);
-    p->outstanding++;
+    (void)message__put(w, to, &(struct msg_request){.kind = MSG_EVERYWHERE, .everywhere = e}, 0);
 }
 
 static struct everywhere *everywhere_parts(struct call *call, everywhere_join *join, void *arg)
@@ -166,7 +162,7 @@ void worker_ask(struct call *call, uint32_t to, ask_begin *begin, everywhere_joi
     struct worker *w = c->worker;
     struct everywhere *e = everywhere_new(call, join, arg, 1);
     e->begin = begin;
-    c->flags |= CONN_WAIT_ORDER;
+    conn_wait(c, WAIT_ORDER);
     w->outstanding++; /* Makes shutdown wait for the answer. */
     if (to == w->index) {
         begin(w, e, arg);
@@ -233,6 +229,7 @@ void everywhere__led(struct worker *w, struct everywhere *e)
     assert(worker_is_held(w) && e->asker == w->index);
     assert(e->left == e->count);
     struct again *a = part_state(w, again);
+    part_use(PART_again);
     if (a->waits == NULL) a->tail = &a->waits;
     e->next = NULL;
     *a->tail = e;
@@ -248,7 +245,7 @@ void everywhere__ask_all(struct call *call, ask_begin *lead, ask_begin *begin, b
     e->lead = lead;
     e->begin = begin;
     e->borrows = borrows && w->shard.count > 1 && !e->in_exec;
-    c->flags |= CONN_WAIT_ORDER;
+    conn_wait(c, WAIT_ORDER);
     w->outstanding += w->shard.count;
     const struct again *a = part_state(w, again);
     if (a->joins == NULL && (lead != NULL || !e->borrows))
@@ -265,7 +262,7 @@ void worker_ask_all(struct call *call, ask_begin *begin, everywhere_join *join, 
 static bool may_go_on(const struct worker *w)
 {
     const struct again *a = part_state(w, again);
-    return unlikely(a->waits != NULL) && backpressure__has_all(w);
+    return unlikely(a->waits != NULL) && backpressure__any_full(w) == SHARDS_MAX;
 }
 
 /* Shards are borrowed only between two batches, where they can be given back at once. */
@@ -286,7 +283,7 @@ static void go_on(struct worker *w)
 }
 
 const struct worker_part again_part = {
-    .state_bytes = sizeof(struct again), .go_on = go_on, .pending = may_go_on};
+    .on_demand = true, .state_bytes = sizeof(struct again), .go_on = go_on, .pending = may_go_on};
 
 /* ---- Running the call, on each worker that is asked */
 
@@ -304,12 +301,7 @@ void everywhere__here(struct worker *w, uint32_t from, struct everywhere *e)
         return;
     }
     e->part(w, e->arg, &e->out[w->index]);
-    struct msg_answer a = {.conn_id = e->conn_id,
-                           .conn_index = e->conn_index,
-                           .pend = e->pend,
-                           .part = w->index,
-                           .kind = ANSWER_EVERYWHERE,
-                           .everywhere = e};
+    struct msg_answer a = {.kind = ANSWER_EVERYWHERE, .everywhere = e};
     answer__push(w, from, &a, bytes_view(NULL, 0));
 }
 
@@ -329,12 +321,14 @@ void worker_answer(struct worker *w, struct everywhere *e)
         e->left--;
         return;
     }
-    struct msg_answer a = {.conn_id = e->conn_id,
-                           .conn_index = e->conn_index,
-                           .pend = e->pend,
-                           .kind = ANSWER_EVERYWHERE,
-                           .everywhere = e};
+    struct msg_answer a = {.kind = ANSWER_EVERYWHERE, .everywhere = e};
     answer__push(w, e->asker, &a, bytes_view(NULL, 0));
+}
+
+void worker_answer_on_commit(struct worker *w, struct everywhere *e, uint64_t lsn)
+{
+    e->lsn[w->index] = commit_wait_needed(&w->shard, lsn);
+    worker_answer(w, e);
 }
 
 /* ---- Joining the workers' answers into a reply */
@@ -369,13 +363,13 @@ static void answer_joined(struct conn *c, uint32_t pend, struct buf *joined)
         conn_answer(c, pend, buf_bytes(joined));
         return;
     }
-    assert(conn_pend_at(c, pend)->parts_left == 1);
+    assert(!conn_pend_at(c, pend)->is_ready);
     buf_free(&c->out);
     mem_retag(joined->tag, c->out.tag, (int64_t)joined->cap);
     joined->tag = c->out.tag;
     c->out = *joined;
     buf_init(joined, MEM_REPLY);
-    conn_answered(c, 0);
+    conn_answered(c);
 }
 
 void everywhere__part_done(struct worker *w, struct everywhere *e)
@@ -390,10 +384,9 @@ void everywhere__part_done(struct worker *w, struct everywhere *e)
         .out = &joined, .proto = c != NULL ? c->session.proto : 2, .muted = c == NULL};
     struct call call = {
         .spec = e->spec, .reply = &reply, .conn = c, .db = c != NULL ? c->session.db : 0};
-    bool unknown = atomic_load_explicit(&e->unknown, memory_order_relaxed);
-    reply.muted |= unknown;
+    for (uint32_t i = 0; c != NULL && i < node.shards; i++)
+        if (e->lsn[i] != 0) commit_wait_begin(c, c->out.len, i, e->lsn[i]);
     bool asked = run_join(w, e, &call);
-    if (unlikely(unknown)) buf_add(&joined, OUTCOME_UNKNOWN, sizeof OUTCOME_UNKNOWN - 1);
     if (c != NULL && !asked && !(c->flags & CONN_CLOSING)) {
         if (e->in_exec)
             multi__element(c, e->pend, e->element, buf_bytes(&joined));

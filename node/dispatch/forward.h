@@ -9,10 +9,7 @@
 #define MAY_WRITE (CMD_WRITE | CMD_MAY_REPLICATE)
 /* Returns the length of the header line of a RESP aggregate or bulk string, and stores its
  * number in *count_out. */
-size_t merge__head(struct bytes wire, int64_t *count_out);
-/* Sets `flag` on c and skips its current and remaining requests in this batch. They are parsed
- * again once the flag is cleared. */
-void dispatch__stall(struct worker *w, struct conn *c, uint32_t flag);
+size_t dispatch_wire_head(struct bytes wire, int64_t *count_out);
 /* Counts and finishes an error reply that the caller has written. */
 void dispatch__refusal_end(struct conn *c, const struct reply *reply, size_t start);
 void dispatch__reply_error(struct conn *c, const char *error);

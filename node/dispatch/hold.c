@@ -13,7 +13,10 @@
 
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/borrow.h"
-#include "node/dispatch/multishard_priv.h"
+#include "node/dispatch/dispatch_priv.h"
+
+#define SOON_TICKS 400000u /* A tick is a nanosecond or less. */
+#define FOREVER UINT64_MAX
 
 static atomic_bool roamer_waits;
 
@@ -29,25 +32,23 @@ static bool take(struct worker *w, uint32_t shard)
     assert_slow(!worker_is_held(node.workers[shard]));
     struct reactor *r = reactor_of(shard);
     if (reactor_try_take(r, TOKEN_FREE)) {
-        w->hold.asleep |= shard_bit(shard);
         if (r->mono_ns < w->hold.mono_ns) r->mono_ns = w->hold.mono_ns;
     } else if (reactor_try_take(r, TOKEN_PAUSED)) {
-        w->hold.paused |= shard_bit(shard);
+        w->paused |= shard_bit(shard);
     } else {
         return false;
     }
+    w->hold.shards |= shard_bit(shard);
     return true;
 }
 
 /* Releases tokens without writing those shards' WALs or publishing their messages. */
 static void put_back(struct worker *w, uint64_t shards)
 {
-    assert_slow(worker_is_self(w) && (w->hold.asleep & w->borrowed) == 0);
-    struct hold *h = &w->hold;
-    EACH_SHARD (i, shards & (h->asleep | h->paused))
-        reactor_give(reactor_of(i), h->asleep >> i & 1 ? TOKEN_FREE : TOKEN_PAUSED);
-    h->asleep &= ~shards;
-    h->paused &= ~shards;
+    assert_slow(worker_is_self(w) && (w->hold.shards & w->borrowed) == 0);
+    EACH_SHARD (i, shards & w->hold.shards)
+        borrow__give_token(w, i);
+    w->hold.shards &= ~shards;
 }
 
 /* Takes all the tokens or none, without waiting and without overtaking a waiting thread. */
@@ -67,9 +68,14 @@ static bool is_stopped(const struct worker *w)
     return atomic_load_explicit(&w->shard.reactor.stop, memory_order_acquire);
 }
 
+static bool is_late(const struct worker *w)
+{
+    return w->hold.until_ticks != FOREVER && clock_ticks() > w->hold.until_ticks;
+}
+
 static bool gives_way(const struct worker *w)
 {
-    return atomic_load(&roamer_waits) || node_is_busy() || is_stopped(w);
+    return atomic_load(&roamer_waits) || node_is_busy() || is_stopped(w) || is_late(w);
 }
 
 /* Spins or sleeps briefly. While a busy script holds this thread up, the thread answers its own
@@ -81,7 +87,7 @@ static void pause_listening(uint32_t *spins)
 }
 
 /* Waits for a token. Returns false if w has to give way: to a script that is busy or is waiting
- * for more shards, or to shutdown. */
+ * for more shards, to shutdown, or because its time is up. */
 static bool await(struct worker *w, uint32_t shard, bool roams)
 {
     assert(shard != w->index && (!roams || w->script.has_right));
@@ -115,7 +121,6 @@ static struct errand step_aside(struct worker *w)
     worker_runs_for_nobody(w);
     borrow__give_back(w);
     dispatch_flush_feed();
-    multishard__publish(w);
     return e;
 }
 
@@ -129,6 +134,7 @@ static void step_back(struct worker *w, struct errand e)
 
 void hold_yield(struct worker *w)
 {
+    assert_slow(w->paused == 0 || w->borrowed != 0);
     struct errand e = step_aside(w);
     uint64_t ticks = clock_ticks();
     reactor_yield(&w->shard.reactor);
@@ -138,11 +144,8 @@ void hold_yield(struct worker *w)
 
 void hold_idle(struct worker *w, uint32_t *spins)
 {
-    assert(!w->script.has_right);
     struct errand e = step_aside(w);
     if (hold_is_wanted(w)) reactor_yield(&w->shard.reactor);
-    multishard_take_posts(w);
-    multishard__publish(w);
     pause_listening(spins);
     step_back(w, e);
 }
@@ -199,10 +202,8 @@ static enum hold_result wait_for(struct worker *w, uint64_t shards, bool minds_b
         if (taken) return HOLD_TAKEN;
         do {
             if (is_stopped(w)) return HOLD_STOPS;
-            if (minds_busy && node_is_busy()) return HOLD_BUSY;
-            /* While w has the right to roam (script.c), do not run waiting work here: it may
-             * include a script that needs that right. */
-            if (!w->script.has_right) hold_idle(w, &spins);
+            if ((minds_busy && node_is_busy()) || is_late(w)) return HOLD_BUSY;
+            hold_idle(w, &spins);
         } while (gives_way(w));
     }
 }
@@ -215,45 +216,57 @@ static void enter(struct worker *w)
     h->on = true;
     h->since_ticks = clock_ticks();
     if (w->borrowed == 0) w->borrowed_ticks = h->since_ticks;
-    h->asleep |= w->borrowed;
+    h->shards |= w->borrowed;
     w->borrowed = 0;
 }
 
-static enum hold_result begin(struct worker *w, uint64_t shards, bool minds_busy)
+/* A waiting request is admitted but has not run. It counts as in flight for those who drain the
+ * node's requests under a barrier, as a message would. */
+static enum hold_result begin(struct worker *w, uint64_t shards, bool is_request, bool soon)
 {
     assert(worker_is_self(w) && !w->hold.on);
     enum hold_result result = HOLD_TAKEN;
-    if (!take_at_once(w, shards & ~worker_holds(w))) {
+    uint64_t missing = shards & ~worker_holds(w);
+    if (missing != 0 && !take_at_once(w, missing)) {
         uint64_t ticks = clock_ticks();
-        result = wait_for(w, shards, minds_busy);
+        w->hold.until_ticks = soon ? ticks + SOON_TICKS : FOREVER;
+        w->outstanding += is_request;
+        result = wait_for(w, shards, is_request);
+        w->outstanding -= is_request;
+        if (is_request) worker_read_clocks(w);
         stat_bump(&w->hold.waited_ticks, clock_ticks() - ticks);
     }
-    if (result == HOLD_TAKEN) enter(w);
+    if (result != HOLD_TAKEN) return result;
+    EACH_SHARD (i, is_request ? w->hold.shards : 0)
+        borrow__prepare(w, i);
+    enter(w);
     return result;
 }
 
 enum hold_result hold_begin(struct worker *w, uint64_t shards)
 {
-    return begin(w, shards, true);
+    return begin(w, shards, true, false);
+}
+
+enum hold_result hold_begin_soon(struct worker *w, uint64_t shards)
+{
+    return begin(w, shards, true, true);
 }
 
 void hold_end(struct worker *w)
 {
     struct hold *h = &w->hold;
-    assert(worker_is_self(w) && h->on && w->borrowed == 0 && (h->asleep & h->paused) == 0);
-    bool keeps = h->paused == 0;
-    if (!keeps) dispatch_flush_feed();
-    put_back(w, h->paused);
-    w->borrowed = h->asleep;
-    h->asleep = 0;
+    assert(worker_is_self(w) && h->on && w->borrowed == 0);
+    w->borrowed = h->shards;
+    h->shards = 0;
     h->on = false;
-    if (!keeps || !borrow__keep(w)) borrow__give_back(w);
+    borrow__keep(w);
 }
 
 bool barrier_begin(struct worker *w)
 {
     borrow__give_back(w); /* Code inside a barrier expects the WALs to be written. */
-    if (begin(w, shards_all(), false) != HOLD_TAKEN) return false;
+    if (begin(w, shards_all(), false, false) != HOLD_TAKEN) return false;
     stat_bump(&w->hold.barriers, 1);
     return true;
 }
@@ -267,69 +280,24 @@ void barrier_end(void)
     borrow__give_back(w);
 }
 
-/* ---- taking shards in the middle of a script
- *
- * A transaction with key locks (multishard.c) must be ordered before or after the script on all
- * shards. On a shard without locks, none can begin while the script holds it. If a shard has
- * locks, the script takes all shards at a moment when no transaction has begun. */
-
-static bool have_no_locks(uint64_t shards)
-{
-    EACH_SHARD (i, shards)
-        if (!sched_is_empty(&node.workers[i]->shard.sched)) return false;
-    return true;
-}
-
-static bool one_has_begun(uint64_t shards)
-{
-    EACH_SHARD (i, shards)
-        if (tx_has_begun(&node.workers[i]->shard.sched)) return true;
-    return false;
-}
+/* ---- Taking shards in the middle of a script */
 
 bool hold_try_more(struct worker *w, uint64_t shards)
 {
     assert(worker_is_self(w));
-    uint64_t missing = shards & ~worker_holds(w);
-    if (!take_at_once(w, missing)) return false;
-    if (!have_no_locks(missing)) {
-        put_back(w, missing);
-        return false;
-    }
+    if (!take_at_once(w, shards & ~worker_holds(w))) return false;
     enter(w);
     return true;
-}
-
-static void await_roaming(struct worker *w, uint64_t shards)
-{
-    EACH_SHARD (i, shards & ~worker_holds(w))
-        (void)await(w, i, true);
-}
-
-static void await_quiet_moment(struct worker *w, uint64_t others)
-{
-    assert(atomic_load(&roamer_waits) && !(others >> w->index & 1));
-    write_batch__rest(w);
-    await_roaming(w, others);
-    for (uint32_t turn = 0; one_has_begun(others); turn++) {
-        uint32_t spins = 0;
-        put_back(w, others);
-        for (uint32_t i = 0; i < (turn < 6 ? 64u << turn : REACTOR_PAUSES_AWAKE + 10); i++)
-            reactor_pause(&spins);
-        await_roaming(w, others);
-    }
 }
 
 void hold_more(struct worker *w, uint64_t shards)
 {
     assert(worker_is_self(w) && w->script.has_right);
-    uint64_t others = shards_all() & ~worker_holds(w), ticks = clock_ticks();
+    uint64_t ticks = clock_ticks();
     enter(w);
-    EACH_SHARD (i, worker_holds(w))
-        multishard__publish(node.workers[i]);
     atomic_store(&roamer_waits, true);
-    await_roaming(w, shards);
-    if (!have_no_locks(shards & others)) await_quiet_moment(w, others);
+    EACH_SHARD (i, shards & ~worker_holds(w))
+        (void)await(w, i, true);
     atomic_store(&roamer_waits, false);
     stat_bump(&w->hold.waited_ticks, clock_ticks() - ticks);
 }

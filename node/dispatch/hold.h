@@ -9,13 +9,15 @@
 enum hold_result {
     HOLD_TAKEN,
     HOLD_STOPS, /* The node is shutting down. */
-    HOLD_BUSY,  /* A long-running script may be holding one of the shards. */
+    HOLD_BUSY,  /* A long-running script may be holding one of the shards, or the time is up. */
 };
 /* Takes the shards. Call it between two commands. While w waits, other threads may work on its
  * own shard. */
 MUST_CHECK enum hold_result hold_begin(struct worker *w, uint64_t shards);
-/* Ends the hold. Sleeping shards may stay borrowed (borrow.h), so outside a batch the caller
- * must give them back. */
+/* Like hold_begin(), but gives up after about as long as a message to a busy shard would take. */
+MUST_CHECK enum hold_result hold_begin_soon(struct worker *w, uint64_t shards);
+/* Ends the hold. The shards stay borrowed (borrow.h), so that the following requests share the
+ * crossing. */
 void hold_end(struct worker *w);
 
 /* Takes more shards in the middle of a script, beginning a hold if there is none. Returns false,
@@ -27,8 +29,7 @@ void hold_more(struct worker *w, uint64_t shards);
 
 /* True if another thread waits for a token that w has. */
 bool hold_is_contested(const struct worker *w);
-/* Does one step of a wait between two commands. w lets other threads work on its shard, and runs
- * its shares of the transactions that they may be waiting for. */
+/* Does one step of a wait between two commands. w lets other threads work on its shard. */
 void hold_idle(struct worker *w, uint32_t *spins);
 
 /* Lends w's shard to the threads that want it. Every worker calls it between two commands if

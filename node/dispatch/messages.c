@@ -2,7 +2,7 @@
  * end of a loop iteration. A message carries a copy of its arguments, so the receiving thread
  * never reads the sender's buffers. */
 #include "node/dispatch/block.h"
-#include "node/dispatch/multishard_priv.h"
+#include "node/dispatch/dispatch_priv.h"
 #include "node/push.h"
 
 /* Limits the large requests taken from peers per batch. A request that is taken must run, so
@@ -43,75 +43,57 @@ void message__read_args(const uint8_t *from, struct bytes *argv, uint32_t argc)
 
 /* ---- Sending requests to another worker */
 
-void message__push(struct worker *w, struct peer *p, size_t bytes)
+/* The receiver sees the message only after publish(), so the caller can still fill in its bytes. */
+uint8_t *message__put(struct worker *w, uint32_t to, const struct msg_request *m, size_t bytes)
 {
-    mailbox_push(p->requests_out, bytes);
-    w->in_touch |= shard_bit((uint32_t)(p - w->peers));
+    assert_slow(worker_is_held(w) && to != w->index);
+    struct peer *p = &w->peers[to];
+    struct msg_request *sent = mailbox_reserve(p->requests_out, sizeof *m + bytes);
+    assert(sent != NULL);
+    *sent = *m;
+    mailbox_push(p->requests_out, sizeof *m + bytes);
+    if (m->block != NULL)
+        atomic_fetch_add_explicit(&p->block_bytes, m->block_bytes, memory_order_relaxed);
+    w->in_touch |= shard_bit(to);
+    p->outstanding++;
+    return (uint8_t *)(sent + 1);
 }
 
-void message__send_part(struct conn *c, uint32_t to, struct msg_request *m)
+uint8_t *message__send(struct conn *c, uint32_t to, struct msg_request *m, size_t bytes)
 {
-    assert(worker_is_held(c->worker) && to != c->worker->index);
-    struct worker *w = c->worker;
-    struct peer *p = &w->peers[to];
     m->conn_index = c->index;
     m->conn_id = c->id;
-    m->user = c->session.user;
     m->round = c->round;
     m->taken = c->far_bytes != NULL ? c->far_bytes[to] : 0;
-    struct msg_request *sent = mailbox_reserve(p->requests_out, sizeof *m);
-    assert(sent != NULL); /* The caller has checked for space. */
-    *sent = *m;
-    message__push(w, p, sizeof *m);
-    p->outstanding++;
-    w->outstanding++;
+    c->worker->outstanding++;
     c->due++;
+    return message__put(c->worker, to, m, bytes);
 }
 
-void message__send(struct conn *c, uint32_t to, struct msg_request *m)
+void message__send_request(struct conn *c, const struct request *rq, uint32_t to)
 {
-    m->pend = conn_pend(c, 1, NULL);
-    message__send_part(c, to, m);
-}
-
-void message__send_request(struct worker *w, uint32_t to, const struct request *rq, struct conn *c,
-                           uint32_t pend, uint32_t part)
-{
-    assert_slow(c->worker == w && backpressure__has(w, to));
-    struct peer *p = &w->peers[to];
-    size_t bytes = message__args_bytes(rq->argv, rq->argc);
-    bool inline_args = bytes <= REQUEST_INLINE_MAX;
-    struct msg_request *m = mailbox_reserve(p->requests_out, sizeof *m + (inline_args ? bytes : 0));
-    assert(m != NULL);
-    *m = (struct msg_request){
-        .kind = inline_args ? MSG_REQUEST : MSG_BLOCK,
-        .db = rq->key.db,
-        .proto = c->session.proto,
-        .access = rq->access,
-        .argc = rq->argc,
-        .conn_index = c->index,
-        .conn_id = c->id,
-        .pend = pend,
-        .part = part,
-        .wire_bytes = rq->wire_bytes,
-        .hash = rq->key.hash,
-        .slot = rq->key.slot,
-        .user = c->session.user,
-        .spec = rq->spec,
-        .round = c->round,
-        .taken = c->far_bytes != NULL ? c->far_bytes[to] : 0,
-    };
-    uint8_t *args = (uint8_t *)(m + 1);
-    if (!inline_args) {
-        args = m->block = mem_alloc(MEM_REPLY, bytes);
-        m->block_bytes = bytes;
-        atomic_fetch_add_explicit(&p->block_bytes, bytes, memory_order_relaxed);
+    assert_slow(to != c->worker->index && rq->argc > 0);
+    if (!backpressure__has(c->worker, to)) {
+        backpressure__postpone(c, WAIT_MAILBOX, to);
+        return;
     }
-    message__write_args(args, rq->argv, rq->argc);
-    message__push(w, p, sizeof *m + (inline_args ? bytes : 0));
-    p->outstanding++;
-    w->outstanding++;
-    c->due++;
+    size_t bytes = message__args_bytes(rq->argv, rq->argc);
+    bool is_alone = c->pends_count == 0 || c->pends_shard == to;
+    struct msg_request m = {.kind = MSG_REQUEST,
+                            .db = rq->key.db,
+                            .proto = c->session.proto,
+                            .access = rq->access,
+                            .argc = rq->argc,
+                            .pend = conn_pend(c),
+                            .wire_bytes = rq->wire_bytes,
+                            .hash = rq->key.hash,
+                            .slot = rq->key.slot,
+                            .user = c->session.user,
+                            .spec = rq->spec};
+    if (is_alone) c->pends_shard = (uint8_t)to;
+    if (bytes > REQUEST_INLINE_MAX) m.block = mem_alloc(MEM_REPLY, m.block_bytes = bytes);
+    uint8_t *args = message__send(c, to, &m, m.block == NULL ? bytes : 0);
+    message__write_args(m.block == NULL ? args : m.block, rq->argv, rq->argc);
 }
 
 /* ---- Taking other workers' requests into the batch */
@@ -119,13 +101,11 @@ void message__send_request(struct worker *w, uint32_t to, const struct request *
 static void take_request(struct worker *w, uint32_t from, const struct msg_request *m)
 {
     assert_slow(w->batch_count < BATCH_MAX && m->argc > 0);
-    assert_slow((m->kind == MSG_BLOCK) == (m->block != NULL));
     struct queued *q = &w->batch[w->batch_count++];
     *q = (struct queued){
         .conn_id = m->conn_id,
         .conn_index = m->conn_index,
         .pend = m->pend,
-        .part = m->part,
         .from = from,
         .user = m->user,
         .taken = m->taken,
@@ -135,7 +115,7 @@ static void take_request(struct worker *w, uint32_t from, const struct msg_reque
         .block_bytes = m->block_bytes,
         .rq = {.spec = m->spec, .argc = m->argc, .wire_bytes = m->wire_bytes, .access = m->access},
     };
-    const uint8_t *lengths = m->kind == MSG_BLOCK ? m->block : (const uint8_t *)(m + 1);
+    const uint8_t *lengths = m->block != NULL ? m->block : (const uint8_t *)(m + 1);
     struct bytes *argv = arena_alloc(&w->args, m->argc * sizeof *argv);
     message__read_args(lengths, argv, m->argc);
     q->rq.argv = argv;
@@ -144,17 +124,6 @@ static void take_request(struct worker *w, uint32_t from, const struct msg_reque
         q->rq.key.name = argv[m->spec->keys.first];
         db_prefetch_slot(w->shard.ks, &q->rq.key);
     }
-}
-
-/* Puts this shard's share of a transaction into the batch, so that its connection's earlier
- * commands run first. */
-static void take_txn(struct worker *w, uint32_t from, struct tx_part *p)
-{
-    assert_slow(w->batch_count < BATCH_MAX && p->shard == w->index);
-    struct queued *q = &w->batch[w->batch_count++];
-    *q = (struct queued){.from = from, .part_here = p};
-    __builtin_prefetch(p, 1);
-    __builtin_prefetch((uint8_t *)p + 64, 1);
 }
 
 static void answer_probe(struct worker *w, uint32_t from, const struct msg_request *m)
@@ -191,30 +160,11 @@ void dispatch_take_requests(struct worker *w)
             struct msg_request *m = message;
             switch ((enum msg_kind)m->kind) {
             case MSG_REQUEST:
-            case MSG_BLOCK:
                 take_request(w, s, m);
                 block_bytes += m->block_bytes;
                 break;
-            case MSG_GATHER:
-                gather__take(w, s, m);
-                break;
-            case MSG_TXN:
-                take_txn(w, s, m->tx_part);
-                break;
             case MSG_EVERYWHERE:
                 everywhere__here(w, s, m->everywhere);
-                break;
-            case MSG_EXEC:
-                block_bytes += m->block_bytes;
-                multi__take_exec(w, s, m);
-                if (unlikely(backpressure__behind(w))) return;
-                break;
-            case MSG_WATCH:
-                block_bytes += m->block_bytes;
-                multi__take_watch(w, s, m);
-                break;
-            case MSG_UNWATCH:
-                shard_unwatch(&w->shard, m->hash);
                 break;
             case MSG_PROBE:
                 answer_probe(w, s, m);
@@ -227,14 +177,14 @@ void dispatch_take_requests(struct worker *w)
 /* ---- Making queued messages visible to their receivers, at the end of a loop iteration or of
  * borrowing */
 
-HOT_INLINE void publish(struct worker *w)
+/* The batch of a paused worker still points into its request rings, so only it releases them. */
+HOT_INLINE void publish(struct worker *w, bool releases)
 {
     if (block_served(w)) block__publish(w);
     w->owes_publish = false;
-    if (w->txn.posted != 0) multishard__publish(w);
     EACH_SHARD (s, w->in_touch) {
         struct peer *p = &w->peers[s];
-        bool room = mailbox_release(p->requests_in) || p->owes_wake;
+        bool room = (releases && mailbox_release(p->requests_in)) || p->owes_wake;
         p->owes_wake = false;
         bool mail = mailbox_publish(p->requests_out);
         mail |= mailbox_publish(p->answers_out);
@@ -247,7 +197,7 @@ HOT_INLINE void publish(struct worker *w)
 void dispatch_publish(struct worker *w)
 {
     assert_slow(worker_is_self(w) && w->borrowed == 0 && !w->hold.on);
-    publish(w);
+    publish(w, true);
     EACH_SHARD (s, w->in_touch) {
         const struct peer *p = &w->peers[s];
         if (p->outstanding == 0 && backpressure__has(w, s) && !mailbox_pending(p->requests_in) &&
@@ -259,7 +209,7 @@ void dispatch_publish(struct worker *w)
 void dispatch__publish_for(struct worker *owner)
 {
     assert_slow(worker_is_held(owner));
-    publish(owner);
+    publish(owner, false);
 }
 
 bool dispatch_pending(struct worker *w)
@@ -268,5 +218,5 @@ bool dispatch_pending(struct worker *w)
         if (mailbox_pending(w->peers[s].answers_in)) return true;
         if (mailbox_pending(w->peers[s].requests_in) && !backpressure__behind(w)) return true;
     }
-    return block_noted(w) || (unlikely(w->room != NULL) && backpressure__came(w));
+    return block_noted(w) || backpressure__came(w);
 }

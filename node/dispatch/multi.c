@@ -1,11 +1,9 @@
 /* MULTI, EXEC and DISCARD. WATCH and UNWATCH are in watch.c.
  *
  * The connection's worker queues commands in one block: a struct body, then a struct entry and
- * the arguments for each command. EXEC runs the block on the shard of its keys, including the
- * watched ones. That is this shard, or another that gets the block in one message. The data
- * commands run in order with nothing in between, and their effects form one atomic group in the
- * WAL. If the keys are on several shards, or their shard sleeps, EXEC runs here while it holds
- * them (cross.c).
+ * the arguments for each command. EXEC holds the shards of its keys, including the watched ones
+ * (cross.c). The data commands run in order with nothing in between, and their effects form one
+ * transaction in the WALs.
  *
  * Connection commands run afterwards on the connection's worker, and take their places in the
  * reply. Their effect on later data commands (SELECT, HELLO, CLIENT NO-TOUCH) is worked out in
@@ -19,29 +17,24 @@
 #include "node/config/config.h"
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/borrow.h"
-#include "node/dispatch/commit_wait.h"
+#include "node/dispatch/dispatch_priv.h"
 #include "node/dispatch/multi_priv.h"
-#include "node/dispatch/multishard_priv.h"
-#include "node/push.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 #include "shard/resp/value.h"
 
 #define KEEP_BYTES 4096u /* A queue buffer up to this size is kept for the next transaction. */
 #define ABORTED "EXECABORT Transaction discarded because of"
-#define NO_MEMORY_TO_WAIT "OOM no memory to let the transaction wait for its keys. Retry later"
 #define QUERY_BEFORE_WRITE                                                                         \
     ABORTED ": in a cluster, %s runs after the writes of its transaction, and the later %s could " \
             "change its answer. Send it outside MULTI, or after the writes"
 
 struct body {
     size_t log_bytes;
-    uint64_t watcher;
     uint32_t count, data_count; /* All queued commands, and the data commands among them. */
     uint32_t queries;
     uint32_t flags; /* The flags of all queued commands, or-ed. */
-    uint8_t proto;
-    bool watches, scripts;
+    bool scripts;
 };
 struct entry {
     const struct cmd_spec *spec;
@@ -67,7 +60,9 @@ struct join {
     size_t from;   /* Offset in `body` of the entry at `next`. */
     bool busy, dropped;
     bool after_query; /* The last connection command that was begun is a query. */
-    bool waits;       /* The next one waits until all earlier ones have replied. */
+    /* The data commands ran on other shards, whose commit wait must end before a PUBLISH. */
+    bool awaits_commit;
+    bool waits; /* The next one waits until all earlier ones have replied. */
     struct buf element[];
 };
 
@@ -84,6 +79,7 @@ static struct entry *entry_at(const struct buf *queue, size_t at)
 struct multi *multi__state(struct conn *c)
 {
     if (multi_of(c) != NULL) return multi_of(c);
+    part_use(PART_multi);
     struct multi *m = mem_zalloc(MEM_CONN, sizeof *m);
     /* The buffer may become a message's block, so it uses the memory tag of those blocks. */
     buf_init(&m->queue, MEM_REPLY);
@@ -111,8 +107,8 @@ static void leave_resting(struct conn *c)
     assert(multi_of(c)->rests);
     struct conn **link = &work_of(c->worker)->resting;
     while (*link != c)
-        link = &(*link)->room_next;
-    *link = c->room_next;
+        link = &multi_of(*link)->resting_next;
+    *link = multi_of(c)->resting_next;
     multi_of(c)->rests = false;
 }
 
@@ -146,42 +142,16 @@ size_t multi_bytes(const struct conn *c)
 
 /* ---- Queueing commands after MULTI */
 
-static void meet_keys(struct worker *w, struct multi *m, const struct request *rq)
+static uint64_t shards_of(struct worker *w, const struct request *rq)
 {
-    switch (rq->spec->spread) {
-    case SPREAD_CONN:
-        return;
-    case SPREAD_EVERY_SUM:
-    case SPREAD_EVERY_CONCAT:
-    case SPREAD_EVERY_OK:
-    case SPREAD_ANY:
-        m->keys |= UINT64_MAX >> (64 - w->shard.count);
-        return;
-    case SPREAD_FIRST:
-        m->keys |= 1;
-        return;
-    case SPREAD_CURSOR:
-        m->keys |= (UINT64_MAX >> (64 - w->shard.count)) &
-                   (UINT64_MAX << dispatch__shard_of_cursor(w, rq));
-        return;
-    case SPREAD_SCRIPT: {
-        /* A script without declared keys may use any shard. */
-        uint64_t shards = dispatch__shards_of(w, rq);
-        m->keys |= shards != 0 ? shards : UINT64_MAX >> (64 - w->shard.count);
-        return;
-    }
-    case SPREAD_KEY:
-    case SPREAD_WAIT: /* Blocking commands do not block inside EXEC. */
-    case SPREAD_WAIT_MOVE:
-    case SPREAD_JOB:
-    case SPREAD_WAIT_READ:
-    case SPREAD_SUM:
-    case SPREAD_GATHER:
-    case SPREAD_ALL_OK:
-    case SPREAD_ALL_NEW:
-        break;
-    }
-    m->keys |= dispatch__shards_of(w, rq);
+    enum cmd_spread spread = rq->spec->spread;
+    if (spread == SPREAD_CONN) return 0;
+    if (spread == SPREAD_FIRST) return shard_bit(0);
+    if (spread == SPREAD_CURSOR) return spread__scan_shards(rq, false);
+    uint64_t shards = spread_is_everywhere(rq->spec) ? shards_all() : dispatch__shards_of(w, rq);
+    /* A script without declared keys may use any shard. */
+    if (shards == 0) return spread == SPREAD_SCRIPT ? shards_all() : shard_bit(w->index);
+    return shards;
 }
 
 static void append(struct multi *m, const struct request *rq)
@@ -252,7 +222,7 @@ void multi__queue(struct conn *c, const struct request *rq)
     struct reply reply = conn__reply_begin(c, &start);
     if (may_queue(w, rq, &reply)) {
         if (!m->aborted) {
-            if (w->shard.count > 1) meet_keys(w, m, rq);
+            m->keys |= shards_of(w, rq);
             append(m, rq);
         }
         reply_status(&reply, "QUEUED");
@@ -295,7 +265,7 @@ void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *e
     }
 }
 
-/* ---- running the data commands, on their shard */
+/* ---- Running the data commands on held shards */
 
 /* A script's spec does not say whether it writes. If a write would be refused now, the
  * transaction is not admitted for writes, and each script is checked at its first write. */
@@ -305,19 +275,16 @@ static bool admits_writes(struct shard *shard, const struct body *b)
            (b->scripts && shard_may_run(shard, CMD_WRITE | CMD_DENYOOM, 0) == RC_OK);
 }
 
-/* Admits the transaction as a whole, on the shards of `cross`, or if that is NULL on `shard`.
- * The caller clears shard->runs_to_end after the last command. */
-static bool admit_all(struct shard *shard, struct cross *cross, const struct body *b,
-                      struct reply *reply)
+/* Admits the transaction as a whole. The caller clears runs_to_end after the last command. */
+static bool admit_all(struct cross *cross, const struct body *b, struct reply *reply)
 {
+    struct shard *shard = cross->home;
     assert(!shard->runs_to_end);
-    struct buf why;
-    buf_init(&why, MEM_REPLY);
+    struct buf why = {.tag = MEM_REPLY};
     struct reply refusal = {.out = &why, .proto = 2};
     /* Each WAL reserves an equal share. A command that needs more asks when it runs. */
-    size_t logs = cross == NULL || cross->mask == 0 ? 1 : (size_t)__builtin_popcountll(cross->mask);
-    bool ok = cross != NULL ? cross_admit(cross, b->flags, b->log_bytes / logs, &refusal)
-                            : shard_admit(shard, b->flags, b->log_bytes, &refusal);
+    size_t logs = cross->mask == 0 ? 1 : (size_t)__builtin_popcountll(cross->mask);
+    bool ok = cross_admit(cross, b->flags, b->log_bytes / logs, &refusal);
     assert(ok || (why.len >= 3 && why.data[0] == '-'));
     if (!ok) reply_errorf(reply, ABORTED ": %.*s", (int)why.len - 3, (const char *)why.data + 1);
     buf_free(&why);
@@ -342,7 +309,6 @@ static struct request request_of(struct worker *w, const struct entry *e)
     return rq;
 }
 
-/* Runs one data command on the shards that c's EXEC holds, or on w's shard if c is NULL. */
 static void run_data(struct worker *w, struct conn *c, const struct entry *e, struct buf *out)
 {
     assert(e->is_data);
@@ -356,91 +322,10 @@ static void run_data(struct worker *w, struct conn *c, const struct entry *e, st
         ask_run_held(c, &rq, &reply);
     } else {
         (void)part_steps.admit_call[CALL_TRACKING](w, &rq, false);
-        if (c != NULL)
-            multi_run_spread(&w->cross, &rq, &reply);
-        else
-            shard_run(&w->shard, &rq, &reply);
+        dispatch_run_held(&w->cross, &rq, &reply);
     }
     if (unlikely(reply.errored)) shard_count_error(&w->shard, out->data + start, out->len - start);
     arena_rewind(&w->args, mark);
-}
-
-/* Runs a queue's data commands on w's shard. Afterwards shard.commit_lsn is what the reply waits
- * for. */
-static void run_body(struct worker *w, struct buf *queue, struct reply *reply)
-{
-    assert(worker_is_held(w) && !w->script.widened);
-    struct shard *shard = &w->shard;
-    const struct body *b = body_of(queue);
-    uint64_t commit_wait = 0;
-    /* Other threads may work on this shard during the call. */
-    if (b->scripts) script__take_right(w);
-    if (b->watches && shard_unwatch_changed(shard, b->watcher, shard->run.now_ms) &&
-        !planted(WATCH_UNCHECKED)) {
-        reply_null_array(reply);
-        commit_wait = shard_commit_lsn(shard);
-    } else if (admit_all(shard, NULL, b, reply)) {
-        reply_array(reply, b->data_count);
-        if (b->flags & MAY_WRITE) shard_tx_begin(shard, 0, 0);
-        for (size_t at = sizeof *b; at < queue->len; at += entry_at(queue, at)->bytes) {
-            if (!entry_at(queue, at)->is_data) continue;
-            run_data(w, NULL, entry_at(queue, at), reply->out);
-            if (shard->commit_lsn > commit_wait) commit_wait = shard->commit_lsn;
-        }
-        shard->runs_to_end = false;
-        if ((b->flags & MAY_WRITE) && !w->script.widened) shard_tx_end(shard);
-    }
-    if (b->scripts && script__end_here(w)) commit_wait = shard_commit_lsn(shard);
-    shard->commit_lsn = shard->waits ? commit_wait : 0;
-    assert(!w->script.widened);
-}
-
-/* ---- running the data commands on held shards */
-
-/* Runs a command about all keys on every shard, and merges the replies. */
-static void run_everywhere(struct cross *s, const struct request *rq, struct reply *reply)
-{
-    struct merge *m = merge__new(rq->spec->spread, s->count, 0, reply->proto);
-    m->db = rq->key.db;
-    for (uint32_t i = 0; i < s->count; i++) {
-        struct reply part = {.out = &m->part[i], .proto = reply->proto};
-        cross_run_on(s, i, rq, &part, i > 0);
-        reply->errored |= part.errored;
-    }
-    merge__finish(m, reply);
-}
-
-void multi_run_spread(struct cross *s, const struct request *rq, struct reply *reply)
-{
-    assert_slow(worker_self()->hold.on);
-    struct worker *w = container_of(s, struct worker, cross);
-    switch (rq->spec->spread) {
-    case SPREAD_EVERY_SUM:
-    case SPREAD_EVERY_CONCAT:
-    case SPREAD_EVERY_OK:
-    case SPREAD_ANY:
-        run_everywhere(s, rq, reply);
-        return;
-    case SPREAD_FIRST:
-        cross_run_on(s, 0, rq, reply, false);
-        return;
-    case SPREAD_CURSOR:
-        scan__run_all(s, rq, dispatch__shard_of_cursor(w, rq), reply);
-        return;
-    case SPREAD_CONN:
-    case SPREAD_KEY:
-    case SPREAD_WAIT:
-    case SPREAD_WAIT_MOVE:
-    case SPREAD_JOB:
-    case SPREAD_WAIT_READ:
-    case SPREAD_SCRIPT:
-    case SPREAD_SUM:
-    case SPREAD_GATHER:
-    case SPREAD_ALL_OK:
-    case SPREAD_ALL_NEW:
-        break;
-    }
-    cross_run(s, rq, reply);
 }
 
 static bool watched_changed(struct cross *s, uint64_t watched, uint64_t watcher)
@@ -453,7 +338,7 @@ static bool watched_changed(struct cross *s, uint64_t watched, uint64_t watcher)
     return changed;
 }
 
-static void run_body_cross(struct conn *c, struct multi *m, struct reply *reply)
+static void run_body(struct conn *c, struct multi *m, struct reply *reply)
 {
     struct worker *w = c->worker;
     assert(((m->keys | m->watched) & ~w->cross.mask) == 0);
@@ -462,7 +347,7 @@ static void run_body_cross(struct conn *c, struct multi *m, struct reply *reply)
     s->mask = m->keys;
     if (watched_changed(s, m->watched, m->watcher) && !planted(WATCH_UNCHECKED)) {
         reply_null_array(reply);
-    } else if (admit_all(s->home, s, b, reply)) {
+    } else if (admit_all(s, b, reply)) {
         reply_array(reply, b->data_count);
         if (b->flags & MAY_WRITE) cross__tx_begin(w, b->scripts);
         for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes)
@@ -471,120 +356,6 @@ static void run_body_cross(struct conn *c, struct multi *m, struct reply *reply)
         s->home->runs_to_end = false;
         if (b->flags & MAY_WRITE) cross__tx_end(w);
     }
-}
-
-/* ---- an EXEC that waits for the key locks of multi-shard transactions */
-
-struct exec_job {
-    struct queued q; /* Identifies the connection and its reply placeholder. */
-    struct buf queue;
-};
-
-/* Drops an EXEC that will not run, and unwatches its keys, which running it would have done. */
-static void forget_job(struct worker *w, struct exec_job *j)
-{
-    const struct body *b = body_of(&j->queue);
-    if (b->watches) shard_unwatch(&w->shard, b->watcher);
-    buf_free(&j->queue);
-}
-
-static void run_job(struct worker *w, struct exec_job *j, bool refused)
-{
-    assert(w->part_reply.len == 0);
-    struct reply reply = {.out = &w->part_reply, .proto = j->q.proto};
-    w->shard.commit_lsn = 0;
-    if (refused) {
-        reply_error(&reply, ABORTED ": " NO_MEMORY_TO_WAIT);
-        forget_job(w, j);
-        return;
-    }
-    worker_runs_for(w, asker_of(&j->q));
-    run_body(w, &j->queue, &reply);
-    worker_runs_for_nobody(w);
-    buf_free(&j->queue);
-}
-
-static void exec_of_peer(struct worker *w, void *job, bool refused)
-{
-    struct exec_job *j = job;
-    assert(j->q.from != w->index);
-    run_job(w, j, refused);
-    answer__send(w, &j->q, &w->part_reply);
-    if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
-    mem_free(MEM_REPLY, j, sizeof *j);
-}
-
-static void exec_of_ours(struct worker *w, void *job, bool refused)
-{
-    struct exec_job *j = job;
-    assert(j->q.from == w->index && w->txn.waits > 0);
-    struct conn *c = dispatch__conn(w, j->q.conn_index, j->q.conn_id);
-    if (c != NULL) {
-        run_job(w, j, refused);
-        if (w->shard.commit_lsn > c->commit_lsn) c->commit_lsn = w->shard.commit_lsn;
-        /* Take the buffer, because the connection commands may need w->part_reply. */
-        struct buf out = w->part_reply;
-        buf_init(&w->part_reply, MEM_REPLY);
-        if (conn_pend_at(c, j->q.pend)->join != NULL)
-            multi__join(c, j->q.pend, buf_bytes(&out));
-        else
-            conn_answer(c, j->q.pend, buf_bytes(&out));
-        buf_free(&out);
-        if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
-    } else {
-        forget_job(w, j); /* The client has gone, and nothing has run yet. */
-    }
-    w->txn.waits--;
-    mem_free(MEM_REPLY, j, sizeof *j);
-}
-
-static bool must_wait(struct worker *w, const struct buf *queue, uint64_t conn_id,
-                      struct wait *wait)
-{
-    *wait = (struct wait){.conn_id = conn_id};
-    if (sched_is_empty(&w->shard.sched)) return false;
-    if (((const struct body *)(const void *)queue->data)->scripts) {
-        wait->mode = SCHED_ALL_WRITE; /* Scripts may use keys that they have not declared. */
-        return true;
-    }
-    for (size_t at = sizeof(struct body); at < queue->len; at += entry_at(queue, at)->bytes) {
-        struct request rq = request_of(w, entry_at(queue, at));
-        if (rq.spec->spread != SPREAD_CONN) wait__add_keys(w, wait, &rq);
-    }
-    return wait__must(w, wait);
-}
-
-/* First runs this shard's pending shares of multi-shard transactions, because the client may
- * have seen their effects on other shards. EXEC waits for the locks on its own keys, but not on
- * its watched keys. */
-static void hear_of_transactions(struct worker *w)
-{
-    multishard_take_posts(w);
-}
-
-void multi__take_exec(struct worker *w, uint32_t from, const struct msg_request *r)
-{
-    assert(worker_is_self(w) && r->hash >= sizeof(struct body) && r->hash <= r->block_bytes);
-    struct queued q = {.conn_id = r->conn_id,
-                       .conn_index = r->conn_index,
-                       .pend = r->pend,
-                       .from = from,
-                       .user = r->user,
-                       .taken = r->taken,
-                       .round = r->round,
-                       .proto = r->proto};
-    struct buf queue = {
-        .data = r->block, .len = (size_t)r->hash, .cap = r->block_bytes, .tag = MEM_REPLY};
-    struct exec_job *j = mem_alloc(MEM_REPLY, sizeof *j);
-    struct arena_mark mark = arena_mark(&w->args);
-    struct wait wait;
-    *j = (struct exec_job){.q = q, .queue = queue};
-    hear_of_transactions(w);
-    if (must_wait(w, &queue, q.conn_id, &wait))
-        wait__queue(w, &wait, exec_of_peer, j);
-    else
-        exec_of_peer(w, j, false);
-    arena_rewind(&w->args, mark);
 }
 
 /* ---- joining the replies of data commands and connection commands */
@@ -598,7 +369,7 @@ static void join_free(struct join *j)
     mem_free(MEM_REPLY, j, sizeof *j + j->count * sizeof *j->element);
 }
 
-void multi_join_drop(struct join *j)
+void multi__join_drop(struct join *j)
 {
     if (j->busy)
         j->dropped = true;
@@ -636,8 +407,17 @@ static void step(struct conn *c, uint32_t number, struct join *j)
     buf_free(&out);
 }
 
-static void rest(struct conn *c, uint32_t number);
-static void wait_behind(struct conn *c);
+/* Has the remaining connection commands run in a later loop iteration. */
+static void rest(struct conn *c)
+{
+    assert(!multi_of(c)->rests);
+    struct conn **link = &work_of(c->worker)->resting;
+    while (*link != NULL)
+        link = &multi_of(*link)->resting_next;
+    *link = c;
+    multi_of(c)->resting_next = NULL;
+    multi_of(c)->rests = true;
+}
 
 void multi__element(struct conn *c, uint32_t number, uint32_t element, struct bytes wire)
 {
@@ -646,22 +426,24 @@ void multi__element(struct conn *c, uint32_t number, uint32_t element, struct by
     buf_add_bytes(&j->element[element], wire);
     if (j->waits && j->left == 2) {
         j->waits = false;
-        rest(c, number);
+        rest(c);
     }
     step(c, number, j);
 }
 
-void multi__element_due(struct conn *c)
+void multi__element_due(struct conn *c, uint32_t *number_out, uint32_t *element_out)
 {
     assert(c->in_exec);
-    conn_pend_at(c, c->exec_pend)->join->left++;
+    *number_out = multi_of(c)->place;
+    *element_out = multi_of(c)->element;
+    conn_pend_at(c, *number_out)->join->left++;
 }
 
 bool multi_neighbour(struct conn *c, int32_t distance, struct request *out)
 {
     if (!c->in_exec) return false;
-    const struct join *j = conn_pend_at(c, c->exec_pend)->join;
-    int64_t place = (int64_t)c->exec_element + distance;
+    const struct join *j = conn_pend_at(c, multi_of(c)->place)->join;
+    int64_t place = (int64_t)multi_of(c)->element + distance;
     size_t at = sizeof(struct body);
     if (place < 0 || place >= j->count) return false;
     while (place-- > 0)
@@ -672,14 +454,14 @@ bool multi_neighbour(struct conn *c, int32_t distance, struct request *out)
 
 static void run_conn(struct conn *c, uint32_t number, uint32_t i, const struct entry *e)
 {
+    assert_slow(i < conn_pend_at(c, number)->join->count);
     assert(!c->in_exec && e->spec->spread == SPREAD_CONN && !c->worker->hold.on);
     struct worker *w = c->worker;
     struct join *j = conn_pend_at(c, number)->join;
     struct reply reply = {.out = &j->element[i], .proto = c->session.proto};
     struct arena_mark mark = arena_mark(&w->args);
     struct request rq = request_of(w, e);
-    c->exec_pend = number;
-    c->exec_element = i;
+    multi_of(c)->element = i;
     c->in_exec = true;
     w->running = c;
     if (likely(e->denied == NULL))
@@ -693,18 +475,10 @@ static void run_conn(struct conn *c, uint32_t number, uint32_t i, const struct e
     arena_rewind(&w->args, mark);
 }
 
-static void rest(struct conn *c, uint32_t number)
+static bool may_run_conns(const struct conn *c, const struct join *j)
 {
-    assert(!multi_of(c)->rests);
-    struct conn **link = &work_of(c->worker)->resting;
-    /* Without CONN_WAIT_ROOM, room_next is free for this list. */
-    assert(!(c->flags & CONN_WAIT_ROOM));
-    while (*link != NULL)
-        link = &(*link)->room_next;
-    *link = c;
-    c->room_next = NULL;
-    multi_of(c)->rests = true;
-    multi_of(c)->place = number;
+    return !(j->awaits_commit && c->marks != NULL) &&
+           backpressure__any_full(c->worker) == SHARDS_MAX;
 }
 
 /* Runs the connection commands. Any of them may call worker_everywhere() or worker_ask(), which
@@ -716,13 +490,14 @@ static void run_conns(struct conn *c, uint32_t number, struct join *j)
     j->busy = true;
     for (; j->next < j->count && !j->dropped; j->next++) {
         const struct entry *e = entry_at(&j->body, j->from);
-        if (!e->is_data) {
+        if (!e->is_data && !conn_pend_at(c, number)->failed) {
             j->waits = j->left > 1 && j->after_query;
-            if (unlikely(j->waits || !backpressure__has_all(c->worker))) {
+            if (unlikely(j->waits || !may_run_conns(c, j))) {
                 j->busy = false;
-                j->waits ? wait_behind(c) : rest(c, number);
+                if (!j->waits) rest(c);
                 return;
             }
+            j->awaits_commit = false;
             j->after_query = ask_is_query(e->spec);
             run_conn(c, number, j->next, e);
         }
@@ -735,34 +510,30 @@ static void run_conns(struct conn *c, uint32_t number, struct join *j)
         step(c, number, j);
 }
 
-static bool may_go_on(const struct worker *w)
+static struct conn *next_to_go_on(const struct worker *w)
 {
-    return unlikely(work_of(w)->resting != NULL) && backpressure__has_all(w);
+    struct conn *c = work_of(w)->resting;
+    while (c != NULL && !may_run_conns(c, conn_pend_at(c, multi_of(c)->place)->join))
+        c = multi_of(c)->resting_next;
+    return c;
 }
 
 static void go_on(struct worker *w)
 {
-    while (may_go_on(w)) {
-        struct conn *c = work_of(w)->resting;
-        assert(multi_of(c)->rests && conn_pend_at(c, multi_of(c)->place) != NULL);
-        uint32_t number = multi_of(c)->place;
+    for (struct conn *c; (c = next_to_go_on(w)) != NULL;) {
         leave_resting(c);
-        run_conns(c, number, conn_pend_at(c, number)->join);
+        run_conns(c, multi_of(c)->place, conn_pend_at(c, multi_of(c)->place)->join);
     }
 }
 
-void multi__join(struct conn *c, uint32_t number, struct bytes wire)
+/* Takes the array of the data commands' replies, and then runs the connection commands. */
+static void join_replies(struct conn *c, struct join *j, struct bytes wire)
 {
-    struct join *j = conn_pend_at(c, number)->join;
-    assert(j->next == 0 && j->left == 0 && wire.len > 2);
-    const uint8_t *line_end = memchr(wire.data, '\n', wire.len);
-    if (wire.data[0] != '*' || wire.data[1] == '-') { /* An error, or a watched key has changed. */
-        conn_pend_at(c, number)->join = NULL;
-        join_free(j);
-        conn_answer(c, number, wire);
-        return;
-    }
-    size_t at = (size_t)(line_end - wire.data) + 1, from = sizeof(struct body);
+    assert_slow(j->next == 0 && j->left == 0 && wire.data[0] == '*');
+    int64_t count;
+    uint32_t number = multi_of(c)->place = conn_pend(c);
+    conn_pend_at(c, number)->join = j;
+    size_t at = dispatch_wire_head(wire, &count), from = sizeof(struct body);
     for (uint32_t i = 0; i < j->count; i++) {
         const struct entry *e = entry_at(&j->body, from);
         from += e->bytes;
@@ -775,6 +546,8 @@ void multi__join(struct conn *c, uint32_t number, struct bytes wire)
     assert_slow(at == wire.len);
     j->left = 1;
     run_conns(c, number, j);
+    /* Later requests may depend on a queued SELECT that has not run yet. */
+    if (c->pends_count > 0) conn_wait(c, WAIT_ORDER);
 }
 
 /* ---- Running EXEC */
@@ -807,9 +580,6 @@ static void fill_in(struct conn *c, struct multi *m)
     assert(c->flags & CONN_MULTI);
     struct session s = c->session;
     struct body *b = body_of(&m->queue);
-    b->proto = s.proto;
-    b->watches = m->watched != 0;
-    b->watcher = m->watcher;
     for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes) {
         struct entry *e = entry_at(&m->queue, at);
         e->db = s.db;
@@ -820,103 +590,33 @@ static void fill_in(struct conn *c, struct multi *m)
     }
 }
 
-/* Pauses c until EXEC is answered. Later requests may depend on a queued SELECT that has not run
- * yet. */
-static void wait_behind(struct conn *c)
-{
-    c->flags |= CONN_WAIT_ORDER | CONN_RAN;
-    c->skip_batch = c->worker->batch_id;
-}
-
-/* If transactions have locked the EXEC's keys on this shard, queues the EXEC behind them and
- * returns true. */
-static bool exec_waits(struct conn *c, struct multi *m, struct join *j)
-{
-    struct worker *w = c->worker;
-    struct wait wait;
-    if (!must_wait(w, &m->queue, c->id, &wait)) return false;
-    script__drop_right(w);
-    struct exec_job *job = mem_alloc(MEM_REPLY, sizeof *job);
-    *job = (struct exec_job){.q = {.conn_id = c->id,
-                                   .conn_index = c->index,
-                                   .from = w->index,
-                                   .user = c->session.user,
-                                   .proto = c->session.proto},
-                             .queue = m->queue};
-    buf_init(&m->queue, MEM_REPLY);
-    job->q.pend = conn_pend(c, 1, NULL);
-    conn_pend_at(c, job->q.pend)->join = j;
-    m->watched = 0; /* The job now owns the watches. */
-    end_multi(c);
-    w->txn.waits++;
-    if (j != NULL) wait_behind(c);
-    wait__queue(w, &wait, exec_of_ours, job);
-    return true;
-}
-
-static void exec_here(struct conn *c, struct multi *m, struct join *j, struct reply *reply)
-{
-    assert(!c->worker->hold.on &&
-           ((m->keys | m->watched) & ~(UINT64_C(1) << c->worker->index)) == 0);
-    struct worker *w = c->worker;
-    if (exec_waits(c, m, j)) return;
-    struct buf out;
-    buf_init(&out, MEM_REPLY);
-    struct reply apart = {.out = &out, .proto = reply->proto};
-    run_body(w, &m->queue, j == NULL ? reply : &apart);
-    if (w->shard.commit_lsn > c->commit_lsn) c->commit_lsn = w->shard.commit_lsn;
-    m->watched = 0; /* run_body() has dropped the watches. */
-    end_multi(c);
-    if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
-    if (j == NULL) return;
-    uint32_t number = conn_pend(c, 1, NULL);
-    conn_pend_at(c, number)->join = j;
-    multi__join(c, number, buf_bytes(&out));
-    buf_free(&out);
-}
-
-static void exec_there(struct conn *c, struct multi *m, struct join *j, uint32_t shard)
-{
-    assert((m->keys | m->watched) == UINT64_C(1) << shard);
-    struct msg_request r = {.kind = MSG_EXEC,
-                            .proto = c->session.proto,
-                            .hash = m->queue.len,
-                            .block = m->queue.data,
-                            .block_bytes = m->queue.cap};
-    buf_init(&m->queue, MEM_REPLY); /* The message now owns the queue's memory. */
-    message__send(c, shard, &r);
-    conn_pend_at(c, r.pend)->join = j;
-    m->watched = 0;
-    end_multi(c);
-    if (j != NULL) wait_behind(c);
-}
-
 /* Runs EXEC on the shards that multi__prepare_exec() holds, and releases them. */
-static void exec_cross(struct conn *c, struct multi *m, struct join *j, struct reply *reply)
+static void run_exec(struct conn *c, struct multi *m, struct reply *reply)
 {
-    assert(c->worker->hold.on && c->pends_count == 0);
     struct worker *w = c->worker;
-    struct buf out;
-    buf_init(&out, MEM_REPLY);
+    const struct body *b = body_of(&m->queue);
+    assert(w->hold.on && c->pends_count == 0 && !m->aborted && b->data_count <= b->count);
+    struct buf out = {.tag = MEM_REPLY};
     struct reply apart = {.out = &out, .proto = reply->proto};
     size_t start = reply->out->len;
-    run_body_cross(c, m, j == NULL ? reply : &apart);
-    struct commit_wait hold;
+    bool joins = b->count > b->data_count;
+    run_body(c, m, joins ? &apart : reply);
+    /* After an error, or if a watched key has changed, the connection commands do not run. */
+    struct join *j = joins && out.data[0] == '*' && out.data[1] != '-' ? join_new(&m->queue) : NULL;
     uint64_t shards = w->cross.mask | m->watched;
     m->watched = 0;
     end_multi(c);
-    cross__end(w, shards, &hold);
-    if (j == NULL) {
-        commit_wait_output(c, &hold, start);
-        return;
+    cross__end(w, c, shards, start);
+    if (j != NULL && !(c->flags & CONN_CLOSING)) {
+        /* Writing the WALs usually ends the commit wait. */
+        borrow__give_back(w);
+        j->awaits_commit = (shards & ~shard_bit(w->index)) != 0;
+        join_replies(c, j, buf_bytes(&out));
+    } else if (joins) {
+        if (j != NULL) join_free(j);
+        reply_raw(reply, buf_bytes(&out));
+        reply->errored = apart.errored;
     }
-    /* Write the WALs before the connection commands run, as a message would. The commit wait is
-     * then usually over already. */
-    borrow__give_back(w);
-    uint32_t place = conn_pend(c, 1, NULL);
-    conn_pend_at(c, place)->join = j;
-    hold_answer(c, place, &hold, buf_bytes(&out));
-    if (!(c->flags & CONN_CLOSING) && c->pends_count > 0) wait_behind(c);
     buf_free(&out);
 }
 
@@ -1014,8 +714,7 @@ static bool keeps_order(struct worker *w, const struct buf *queue, struct reply 
 static void give_up(struct conn *c)
 {
     assert(c->flags & CONN_MULTI);
-    struct commit_wait nothing;
-    if (c->worker->hold.on) cross__end(c->worker, 0, &nothing);
+    if (c->worker->hold.on) cross__end(c->worker, NULL, 0, 0);
     script__drop_right(c->worker);
     multi_reset(c);
 }
@@ -1044,20 +743,6 @@ static bool may_exec(struct conn *c, struct multi *m, struct reply *reply)
     return true;
 }
 
-static void exec_where_keys_are(struct conn *c, struct multi *m, struct reply *reply)
-{
-    const struct body *b = body_of(&m->queue);
-    assert(!m->aborted && b->data_count <= b->count);
-    struct join *j = b->count > b->data_count ? join_new(&m->queue) : NULL;
-    uint64_t shards = m->keys | m->watched;
-    if (c->worker->hold.on)
-        exec_cross(c, m, j, reply);
-    else if (shards == 0 || shards == UINT64_C(1) << c->worker->index)
-        exec_here(c, m, j, reply);
-    else
-        exec_there(c, m, j, (uint32_t)__builtin_ctzll(shards));
-}
-
 void multi__exec(struct call *call)
 {
     struct conn *c = call_conn(call);
@@ -1069,42 +754,22 @@ void multi__exec(struct call *call)
         give_up(c);
         return;
     }
-    exec_where_keys_are(c, m, call->reply);
-    assert(!(c->flags & CONN_MULTI));
-    if (!(c->flags & CONN_CLOSING) && m->rests) wait_behind(c);
+    run_exec(c, m, call->reply);
 }
 
-static bool prepare(struct worker *w, struct conn *c, uint64_t shards, bool must_hold)
+bool multi__prepare_exec(struct conn *c, const struct request *rq)
 {
-    const char *why;
-    bool here = (shards & ~shard_bit(w->index)) == 0, several = (shards & (shards - 1)) != 0;
-    if (here && !must_hold) return !backpressure__must_wait(w, c);
-    /* A script's published messages must leave through this worker to stay in order. */
-    bool heard = body_of(&multi_of(c)->queue)->scripts && atomic_load(&push_channels) != 0;
-    if (!several && !heard && !must_hold && !borrow__take_all(w, shards)) {
-        script__drop_right(w); /* That shard's thread takes the right to roam (script.c) itself. */
-        return !backpressure__must_wait(w, c);
-    }
-    /* Holding the shards needs no mailbox space. The connection commands check for space
-     * themselves. */
-    enum cross_ready ready = cross__begin(w, c, shards, multi__writes(c), &why);
-    if (ready == CROSS_REFUSED) multi__refuse_exec(c, why);
-    return ready == CROSS_READY;
-}
-
-bool multi__prepare_exec(struct worker *w, struct conn *c)
-{
-    assert(c->pends_count == 0);
+    struct worker *w = c->worker;
     struct multi *m = multi_of(c);
     if (!(c->flags & CONN_MULTI) || m->aborted) return true;
     bool asks = unlikely(body_of(&m->queue)->queries > 0) && place_queries(w, m);
     if ((asks && awaits_index(c, &m->queue)) ||
         (body_of(&m->queue)->scripts && !script__take_right_soon(w))) {
-        /* Serve other clients, and retry in the next loop iteration. */
-        c->skip_batch = w->batch_id;
+        conn_postpone(c, WAIT_TURN);
         return false;
     }
-    if (!(c->flags & CONN_CLOSING) && prepare(w, c, m->keys | m->watched, asks)) return true;
+    if (!(c->flags & CONN_CLOSING) && cross__begin(c, rq, m->keys | m->watched, multi__writes(c)))
+        return true;
     script__drop_right(w);
     return false;
 }
@@ -1179,10 +844,11 @@ static bool conn_may_move(struct conn *c)
 
 static bool pending(const struct worker *w)
 {
-    return may_go_on(w) || watch__may_send(w);
+    return next_to_go_on(w) != NULL;
 }
 
-const struct worker_part multi_part = {.state_bytes = sizeof(struct multi_work),
+const struct worker_part multi_part = {.on_demand = true,
+                                       .state_bytes = sizeof(struct multi_work),
                                        .open = open_part,
                                        .go_on = go_on,
                                        .iteration_end = watch__end_iteration,

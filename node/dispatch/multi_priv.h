@@ -12,13 +12,13 @@ struct multi {
     uint64_t keys, watched;
     uint32_t watched_keys; /* Number of watched keys, valid while `watched` is not 0. */
     bool aborted;          /* A command was refused while queueing. */
-    /* On multi_work.resting: the EXEC at placeholder `place` waits for mailbox space. */
-    bool rests;
-    uint32_t place;
+    /* The placeholder of an EXEC with connection commands, and the index of the one that runs. */
+    uint32_t place, element;
+    bool rests; /* Those commands have to wait, so the connection is on multi_work.resting. */
+    struct conn *resting_next;
 };
 
 struct multi_work { /* Per-worker state. */
-    /* Connections whose EXEC waits for space in all mailboxes, linked by room_next. */
     struct conn *resting;
     /* Number of watcher ids issued so far. A watcher is one connection's set of watched keys. */
     uint64_t watchers;
@@ -45,6 +45,5 @@ void watch__run(struct call *call);
 void watch__run_unwatch(struct call *call);
 void watch__forget(struct conn *c);
 void watch__end_iteration(struct worker *w);
-bool watch__may_send(const struct worker *w);
 
 #endif

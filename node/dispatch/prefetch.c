@@ -1,7 +1,7 @@
 /* Prefetches what a batch's requests will read, a group at a time, on the worker's thread. Each
  * key costs two cache misses, which then overlap with those of the other keys. */
 #include "node/dispatch/borrow.h"
-#include "node/dispatch/multishard_priv.h"
+#include "node/dispatch/dispatch_priv.h"
 #include "shard/base/num.h"
 
 /* Scripts with many keys, such as those of job queues, mostly find them in the cache. */
@@ -15,7 +15,9 @@ static struct keyspace *keyspace_of(struct worker *w, const struct request *rq,
     assert_slow(rq->spec != NULL && key->slot < SLOT_COUNT);
     uint32_t shard = worker_shard_of(w, key->slot);
     if (likely(shard == w->index)) return w->shard.ks;
-    return dispatch__borrows(w, rq, shard) ? borrow__core(w, shard)->ks : NULL;
+    return (w->borrowed >> shard & 1) || dispatch__borrows(w, rq, shard)
+               ? borrow__core(w, shard)->ks
+               : NULL;
 }
 
 static bool has_key(const struct request *rq)
@@ -110,12 +112,9 @@ __attribute__((flatten)) void prefetch__group(struct worker *w, const struct que
     bool has_scripts = false;
     if (w->shard.count > 1) prefetch_slots(w, q, n);
     for (uint32_t i = 0; i < n; i++) {
-        if (q[i].conn == NULL && q[i].known.hashes != NULL)
-            continue; /* gather.c prefetches these keys itself. */
         ks[keys] = has_key(&q[i].rq) ? keyspace_of(w, &q[i].rq, &q[i].rq.key) : NULL;
         if (ks[keys] == NULL) {
             has_scripts |= script_keys_of(&q[i]) > 0;
-            if (q[i].conn == NULL && q[i].rq.argc == 0) multishard__prefetch(q[i].part_here);
             continue;
         }
         bucket[keys] = db_prefetch_bucket(ks[keys], &q[i].rq.key);

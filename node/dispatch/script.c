@@ -10,10 +10,10 @@
 #include "node/dispatch/script.h"
 
 #include "node/commands.h"
+#include "node/config/config.h"
 #include "node/dispatch/admit.h"
 #include "node/dispatch/borrow.h"
-#include "node/dispatch/commit_wait.h"
-#include "node/dispatch/multishard_priv.h"
+#include "node/dispatch/dispatch_priv.h"
 #include "node/push.h"
 #include "node/text.h"
 
@@ -45,7 +45,7 @@ void script__drop_right(struct worker *w)
     stat_bump(&w->script.right_ticks, clock_ticks() - w->script.since_ticks);
 }
 
-void script__take_right(struct worker *w)
+static void take_right(struct worker *w)
 {
     for (uint32_t spins = 0; !try_right(w);)
         hold_idle(w, &spins);
@@ -78,6 +78,7 @@ static bool take_right_inside(struct worker *w, bool may_repeat)
  * because it may use only its declared keys. */
 static bool script_commits(struct shard *s)
 {
+    assert_slow(worker_is_held(node.workers[s->index]));
     struct worker *w = worker_self();
     return s->origin != NULL || worker_holds(w) == shards_all() || take_right_inside(w, true);
 }
@@ -100,26 +101,13 @@ static bool script_widen(struct shard *s, uint64_t shards, bool may_repeat)
 
 /* ---- Before and after a script that begins on one shard */
 
-static void end_widened(struct worker *w, struct commit_wait *commit_wait_out)
+/* Ends the hold of a script that has taken other shards. Its reply waits as for cross__end(). */
+static void end_widened(struct worker *w, struct conn *c, size_t from)
 {
     assert(w->hold.on && w->cross.inside && w->cross.in_tx);
     w->script.widened = false;
     cross__tx_end(w);
-    cross__end(w, w->cross.mask, commit_wait_out);
-    /* cross__end() selected the home shard's allocator, which may not be ours. */
-    (void)slab_use(w->shard.slab);
-}
-
-bool script__end_here(struct worker *w)
-{
-    struct commit_wait covered_by_home;
-    bool widened = w->script.widened;
-    if (unlikely(widened)) {
-        end_widened(w, &covered_by_home);
-        borrow__give_back(w);
-    }
-    script__drop_right(w);
-    return widened;
+    cross__end(w, c, c != NULL ? w->cross.mask : 0, from);
 }
 
 /* True if MONITOR is active. A restarted script would show its commands twice, so scripts then
@@ -165,42 +153,45 @@ void script__run_peer(struct worker *w, const struct request *rq, struct reply *
     assert(!w->script.again && !w->script.widened);
     struct conn *interrupted = placing;
     placing = NULL;
-    if (unlikely(is_monitored())) script__take_right(w);
+    if (unlikely(is_monitored())) take_right(w);
     for (;;) {
         shard_run(&w->shard, rq, reply);
-        if (script__end_here(w)) w->shard.commit_lsn = shard_commit_lsn(&w->shard);
+        if (unlikely(w->script.widened)) {
+            end_widened(w, NULL, 0);
+            borrow__give_back(w);
+            w->shard.commit_lsn = shard_commit_lsn(&w->shard);
+        }
+        script__drop_right(w);
         if (likely(!runs_again(w))) break;
-        script__take_right(w);
+        take_right(w);
     }
     placing = interrupted;
 }
 
-static void run_in_place(struct worker *w, struct conn *c, struct request *rq, uint32_t shard)
+static void run_in_place(struct worker *w, struct conn *c, struct request *rq, struct worker *owner)
 {
-    assert(sched_is_empty(&w->shard.sched) && !w->script.again);
-    struct worker *owner = node.workers[shard];
-    struct commit_wait commit_wait;
+    assert_slow(worker_is_held(owner) && !w->script.again && !w->hold.on);
+    struct shard *s = &owner->shard;
+    if (key_locks_any(&s->locks) && locks__postpone(c, locks__met(w, rq))) return;
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
-    commit_wait.shards = 0;
-    if (owner == w)
-        shard_run(&w->shard, rq, &reply);
+    struct slab *own = borrow__enter(w, owner);
+    shard_run(s, rq, &reply);
+    bool widened = w->script.widened, published = owner != w && push_waits(owner);
+    if (likely(!w->script.again) && !widened) dispatch__reply_end(c, s, &reply, start);
+    if (!widened && shard_has_ready(s)) shard_serve_waiters(s);
+    borrow__leave(w, owner, own);
+    if (widened) {
+        end_widened(w, c, commit_wait_from(c, &reply, start));
+        (void)slab_use(own); /* cross__end() selected the home shard's allocator. */
+        w->shard.commit_lsn = 0;
+        if (!w->script.again) dispatch__reply_end(c, &w->shard, &reply, start);
+    }
+    /* If the script published, its messages must precede the connection's next ones. */
+    if (unlikely(published))
+        borrow__give_back(w);
     else
-        borrow__run(w, shard, rq, &reply);
-    bool published = owner != w && push_waits(owner);
-    if (unlikely(w->script.widened))
-        end_widened(w, &commit_wait);
-    else if (owner != w)
-        commit_wait_add(&commit_wait, &owner->shard);
-    else if (unlikely(w->shard.commit_lsn > c->commit_lsn))
-        c->commit_lsn = w->shard.commit_lsn;
-    if (unlikely(reply.errored))
-        shard_count_error(&w->shard, reply.out->data + start, reply.out->len - start);
-    if (likely(!w->script.again)) commit_wait_reply(c, &commit_wait, &reply, start);
-    if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
-    /* Give the shard back now if the script published, so that its messages precede the
-     * connection's next ones. */
-    if (unlikely(published) || (w->borrowed != 0 && !borrow__keep(w))) borrow__give_back(w);
+        borrow__keep(w);
 }
 
 /* True if the script may publish to a subscriber. Messages stay in order only if they leave
@@ -211,46 +202,41 @@ static bool may_be_heard(const struct request *rq)
            (rq->spec->flags & MAY_WRITE);
 }
 
-/* A thread inside a script cannot run its shard's share of multi-shard transactions, and a
- * script that needs more shards may wait for those. So a script runs directly on this thread
- * only if the thread's own shard has no key locks. */
 static void place(struct worker *w, struct conn *c, struct request *rq, uint64_t shards)
 {
     uint32_t shard = shards == 0 ? w->index : (uint32_t)__builtin_ctzll(shards);
-    bool quiet = sched_is_empty(&w->shard.sched);
-    if ((shards & (shards - 1)) != 0 || (shard == w->index && unlikely(!quiet)))
-        cross__dispatch(w, c, rq, shards | shard_bit(shard));
-    else if (shard != w->index && may_be_heard(rq))
-        cross__dispatch(w, c, rq, shards | shard_bit(w->index));
-    else if (shard == w->index || (quiet && !push_waits(w) && dispatch__borrows(w, rq, shard)))
-        run_in_place(w, c, rq, shard);
+    if ((shards & (shards - 1)) != 0 || (shard != w->index && may_be_heard(rq))) {
+        cross__dispatch(w, c, rq, may_be_heard(rq) ? shards | shard_bit(w->index) : shards);
+        return;
+    }
+    bool is_here = shard == w->index || (!push_waits(w) && dispatch__takes(w, c, rq, shard));
+    if (unlikely(c->flags & CONN_CLOSING)) return;
+    if (is_here)
+        run_in_place(w, c, rq, node.workers[shard]);
     else if (unlikely(cold_until_ms > reactor_mono_ms(&w->shard.reactor)))
         cross__dispatch(w, c, rq, shards | shard_bit(w->index));
     else
-        dispatch__run_there(w, c, rq, shard);
+        message__send_request(c, rq, shard);
 }
 
 void script__place(struct worker *w, struct conn *c, struct request *rq)
 {
-    uint64_t shards = node.shards == 1 ? 1 : dispatch__shards_of(w, rq);
-    /* A script without declared keys may use any key. */
-    if (unlikely(c->pends_count > 0) && shards == 0) {
-        dispatch__stall(w, c, CONN_WAIT_ORDER);
+    uint64_t shards = dispatch__shards_of(w, rq);
+    /* Even a script with declared keys may use others, which only a relaxed order ignores. */
+    if (unlikely(c->pends_count > 0) && node.shards > 1 && (shards == 0 || config.strict_order)) {
+        conn_postpone(c, WAIT_ORDER);
         return;
     }
-    rq->key.db = c->session.db;
-    rq->access = c->session.access;
     for (bool first = !is_monitored();; first = false) {
         if (unlikely(!first) && !script__take_right_soon(w)) {
-            /* Serve other clients, and retry in the next loop iteration. */
-            c->skip_batch = w->batch_id;
+            conn_postpone(c, WAIT_TURN);
             return;
         }
         placing = c;
         if (likely(!(c->flags & CONN_CLOSING))) place(w, c, rq, shards);
         placing = NULL;
         script__drop_right(w);
-        if (likely(!runs_again(w)) || (c->flags & CONN_WAIT_DISK)) return;
+        if (likely(!runs_again(w)) || (c->waits & WAIT_DISK)) return;
     }
 }
 
@@ -267,7 +253,7 @@ bool script_run_here(struct shard *s, const struct request *rq, struct reply *re
 struct script_host script_host = {.find = commands_find,
                                   .find_sub = commands_find_sub,
                                   .refuse = admit_call,
-                                  .run_spread = multi_run_spread,
+                                  .run_spread = dispatch_run_held,
                                   .widen = script_widen,
                                   .commits = script_commits,
                                   .set_busy = busy_set,

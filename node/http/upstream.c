@@ -80,7 +80,8 @@ static bool has_handovers(const struct worker *w)
     return inbox_pending(part_state(w, http));
 }
 
-const struct worker_part http_part = {.state_bytes = sizeof(struct inbox),
+const struct worker_part http_part = {.on_demand = true,
+                                      .state_bytes = sizeof(struct inbox),
                                       .go_on = take_handovers,
                                       .pending = has_handovers,
                                       .cron = http__take_sample,
@@ -123,6 +124,7 @@ enum http_admission http__connect(struct exchange *x)
     memcpy(h->local, x->stream->local, sizeof h->local);
     x->upstream.fd = ends[1];
     struct worker *w = next_worker();
+    part_use(PART_http);
     inbox_add(part_state(w, http), &h->link);
     reactor_wake(&w->shard.reactor);
     struct resp_value greeting;

@@ -53,12 +53,6 @@ bool migration__is_asking(const struct conn *c)
     return sc != NULL && c->commands <= sc->asking_for;
 }
 
-static void stall(struct conn *c, uint32_t flag)
-{
-    c->flags |= flag;
-    c->skip_batch = c->worker->batch_id;
-}
-
 bool migration__hold(struct conn *c)
 {
     struct migration_client *sc = enlist(c);
@@ -67,7 +61,7 @@ bool migration__hold(struct conn *c)
     sc->held_for = c->commands;
     assert(sc->held_ms <= now_ms);
     sc->held = now_ms - sc->held_ms < HOLD_MS_MAX;
-    if (sc->held) stall(c, CONN_WAIT_PAUSE);
+    if (sc->held) conn_postpone(c, WAIT_PAUSE);
     return sc->held;
 }
 
@@ -120,7 +114,7 @@ bool migration__take_turn(struct conn *c, uint16_t slot, bool is_migrate)
 {
     assert(migration_is_migrating(c->worker, slot) || migration_is_importing(c->worker, slot));
     if (c->pends_count > 0) {
-        stall(c, CONN_WAIT_ORDER);
+        conn_postpone(c, WAIT_ORDER);
         return false;
     }
     struct migration_client *sc = enlist(c);
@@ -131,7 +125,7 @@ bool migration__take_turn(struct conn *c, uint16_t slot, bool is_migrate)
     sc->turn = may_go(sc) ? TURN_USED : TURN_QUEUED;
     sc->turn_pend = c->pends_head;
     sc->is_migrate = is_migrate;
-    if (sc->turn == TURN_QUEUED) stall(c, CONN_WAIT_PAUSE);
+    if (sc->turn == TURN_QUEUED) conn_postpone(c, WAIT_PAUSE);
     return sc->turn == TURN_USED;
 }
 
@@ -162,7 +156,7 @@ bool migration__ask_missing(struct conn *c, struct bytes names, uint32_t *missin
     (void)pthread_mutex_unlock(&queue_lock);
     sc->missing_for = c->commands;
     sc->turn = TURN_ASKS;
-    stall(c, CONN_WAIT_PAUSE);
+    conn_postpone(c, WAIT_PAUSE);
     migration_wake();
     return false;
 }
@@ -195,8 +189,7 @@ static bool has_work_under_way(const struct conn *c)
         migration__of(c->worker)->woken = true;
         return true;
     }
-    if (c->flags & CONN_TXN) return true; /* The TXN's commit may be on its way to another shard. */
-    return (c->due | c->waits | c->txns | c->gathers_count | c->returned_count) != 0;
+    return (c->due | c->returned_count) != 0;
 }
 
 void migration__begin_drain(struct conn *c)
@@ -216,7 +209,7 @@ static bool visit(struct migration_client *sc, bool news)
     if (sc->drains) sc->drains = conn_pend_at(c, sc->drain_pend) != NULL && has_work_under_way(c);
     if (sc->turn == TURN_USED) {
         const struct pend *p = conn_pend_at(c, sc->turn_pend);
-        if (p == NULL || !(sc->is_migrate || (!p->ran && has_work_under_way(c)))) end_turn(sc);
+        if (p == NULL || !(sc->is_migrate || (!p->is_ready && has_work_under_way(c)))) end_turn(sc);
     } else if (sc->turn == TURN_GRANTED && !(c->flags & CONN_READY)) {
         end_turn(sc); /* The retried request did not use the turn. */
     } else if ((sc->turn == TURN_QUEUED || sc->turn == TURN_ASKS) && news && may_go(sc)) {
@@ -234,8 +227,8 @@ bool migration__visit_clients(struct worker *w, bool news)
     bool drained = true;
     for (struct migration_client **at = &migration__of(w)->clients; *at != NULL;) {
         struct migration_client *sc = *at;
-        if (visit(sc, news)) conn_unblock(sc->conn, CONN_WAIT_PAUSE);
-        if (*at != sc) continue; /* conn_unblock() has closed the connection. */
+        if (visit(sc, news)) conn_resume(sc->conn, WAIT_PAUSE);
+        if (*at != sc) continue; /* conn_resume() has closed the connection. */
         drained &= !sc->drains;
         sc->listed = sc->held || sc->drains || sc->turn != TURN_NONE;
         if (sc->listed)

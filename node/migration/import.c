@@ -233,7 +233,7 @@ bool migration__may_purge(const struct worker *w)
     const struct migration_worker *s = migration__of(w);
     return unlikely(s->purge_slot < SLOT_COUNT) && !node_loading() && w->stage == WORKER_RUNS &&
            flow_may_write(w) && node.shared.refusing == 0 && migration__drained(s->map->version) &&
-           sched_is_empty(&w->shard.sched) &&
+           !key_locks_any(&w->shard.locks) &&
            (w->shard.journal == NULL || !journal_behind(w->shard.journal));
 }
 
@@ -252,7 +252,7 @@ void migration__purge(struct worker *w)
     struct arena_mark mark = arena_mark(&w->args);
     uint64_t until_ns = clock_mono_ns(s->reactor.clock) + PURGE_SLICE_NS;
     assert(worker_is_self(w) && sw->primary && !sw->map->unconfirmed);
-    assert(sched_is_empty(&s->sched));
+    assert(!key_locks_any(&s->locks));
     worker_runs_for_nobody(w);
     shard_tx_begin(s, 0, 0);
     bool history_left = temporal_purge_step(s, sw->stale);

@@ -42,6 +42,7 @@ static void *run(void *arg)
     migrate_keys(m);
     link_close(&m->here);
     link_close(&m->there);
+    part_use(PART_migrate);
     inbox_add(&((struct migrate_work *)part_state(j->worker, migrate))->done, &j->done);
     reactor_wake(&j->worker->shard.reactor);
     return NULL;
@@ -65,8 +66,10 @@ static bool has_done(const struct worker *w)
     return inbox_pending(&((struct migrate_work *)part_state(w, migrate))->done);
 }
 
-const struct worker_part migrate_part = {
-    .state_bytes = sizeof(struct migrate_work), .go_on = take_done, .pending = has_done};
+const struct worker_part migrate_part = {.on_demand = true,
+                                         .state_bytes = sizeof(struct migrate_work),
+                                         .go_on = take_done,
+                                         .pending = has_done};
 
 /* ---- Starting and tracking MIGRATE jobs, on the connection's worker. */
 

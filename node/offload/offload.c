@@ -47,7 +47,6 @@ static struct client *client_of(struct conn *c)
     struct client *client = c->part[CONN_PART(offload)];
     if (client != NULL) return client;
     client = c->part[CONN_PART(offload)] = mem_zalloc(MEM_CONN, sizeof *client);
-    c->flags |= CONN_LOADED;
     client->conn = c;
     return client;
 }
@@ -55,8 +54,7 @@ static struct client *client_of(struct conn *c)
 static void stall(struct worker *w, struct client *client)
 {
     struct offload *o = offload_of(w);
-    client->conn->flags |= CONN_WAIT_DISK;
-    client->conn->skip_batch = w->batch_id;
+    conn_postpone(client->conn, WAIT_DISK);
     if (client->is_active) return;
     client->is_active = true;
     client->next = o->active;
@@ -319,11 +317,11 @@ static bool went_cold(struct worker *w, const struct client *client, const struc
            tier_find_cold(offload_of(w)->tier, &key) != NULL;
 }
 
-static bool admit(struct conn *c, struct request *rq)
+static enum admission admit(struct conn *c, struct request *rq)
 {
     struct worker *w = c->worker;
     struct offload *o = offload_of(w);
-    if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return true;
+    if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return ADMISSION_RUN;
     struct client *client = client_of(c);
     /* Writes wait while offloading lags. A client with pinned values goes on, because those may
      * be what fills the memory. */
@@ -333,19 +331,18 @@ static bool admit(struct conn *c, struct request *rq)
         client->seen_until = 0;
         stat_bump(&o->write_waits, 1);
         stall(w, client);
-        return false;
+        return ADMISSION_WAIT;
     }
     if ((client->put_off != 0 && c->commands >= client->put_off) || went_cold(w, client, rq)) {
         client->seen_until = client->put_off = 0;
-        c->flags |= CONN_LOADED;
         client->rechecked = c->commands;
     }
-    if (client->batch == w->batch_id && c->commands <= client->seen_until) return true;
+    if (client->batch == w->batch_id && c->commands <= client->seen_until) return ADMISSION_RUN;
     client->batch = w->batch_id;
     claim_cold_keys(client, rq);
-    if (client->asking == 0) return true;
+    if (client->asking == 0) return ADMISSION_RUN;
     stall(w, client);
-    return false;
+    return ADMISSION_WAIT;
 }
 
 void offload__granted(struct claim *claim)
@@ -353,7 +350,6 @@ void offload__granted(struct claim *claim)
     struct client *client = claim->client;
     if (claim->put_off != 0) {
         claim->last = claim->put_off - 1;
-        if (client->conn != NULL) client->conn->flags &= ~(uint32_t)CONN_LOADED;
         if (client->put_off == 0 || claim->put_off < client->put_off)
             client->put_off = claim->put_off;
     }
@@ -361,7 +357,7 @@ void offload__granted(struct claim *claim)
     client->granted = claim;
     if (--client->asking > 0 || client->conn == NULL) return;
     client->granted_ms = reactor_mono_ms(&client->conn->worker->shard.reactor);
-    conn_unblock(client->conn, CONN_WAIT_DISK);
+    conn_resume(client->conn, WAIT_DISK);
 }
 
 /* ---- Ending claims, which unpins their values */
@@ -372,9 +368,10 @@ static void end_claims(struct client *client, uint64_t now_ms)
     bool all = c == NULL || (client->asking == 0 && now_ms > client->granted_ms + CLAIM_MS_MAX);
     if (all && client->granted != NULL) client->seen_until = 0;
     for (struct claim **link = &client->granted, *claim; (claim = *link) != NULL;) {
-        /* Requests still in flight on other shards are the latest ones. A write batch counts as
-         * one of them, so allow for BATCH_MAX more. */
-        if (all || c->commands >= claim->last + (c->unran == 0 ? 0 : c->unran + BATCH_MAX)) {
+        /* Requests still in flight on other shards are the latest ones. Replies behind them share
+         * placeholders, so allow for BATCH_MAX more. */
+        if (all ||
+            c->commands >= claim->last + (c->pends_count == 0 ? 0 : c->pends_count + BATCH_MAX)) {
             *link = claim->next;
             claim__end(claim);
         } else {
@@ -410,7 +407,7 @@ static void go_on(struct worker *w)
     for (struct client *client = o->active; client != NULL; client = client->next) {
         if (!client->waits_for_memory) continue;
         client->waits_for_memory = false;
-        if (client->conn != NULL) conn_unblock(client->conn, CONN_WAIT_DISK);
+        if (client->conn != NULL) conn_resume(client->conn, WAIT_DISK);
     }
 }
 
@@ -433,7 +430,6 @@ static bool conn_may_move(struct conn *c)
     const struct client *client = c->part[CONN_PART(offload)];
     if (client->is_active) return false;
     conn_closed(c);
-    c->flags &= ~(uint32_t)CONN_LOADED;
     return true;
 }
 

@@ -493,9 +493,9 @@ bool dump_is_last(void)
     return atomic_load(&run.last);
 }
 
-static void hold_writes(struct worker *w, bool alone)
+static void hold_writes(struct worker *w)
 {
-    if (!alone || !barrier_begin(w)) {
+    if (!barrier_begin(w)) {
         give_up_stop();
         return;
     }
@@ -509,7 +509,7 @@ static void hold_writes(struct worker *w, bool alone)
 
 void dump_last(struct worker *w)
 {
-    if (!atomic_exchange(&run.last, true)) multishard_when_alone(w, hold_writes);
+    if (!atomic_exchange(&run.last, true)) worker_later(w, hold_writes);
 }
 
 static void cron(struct worker *w, int64_t now_ms)

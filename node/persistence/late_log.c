@@ -132,13 +132,6 @@ static bool is_waited_for(const struct worker *w)
            journal_makes_wait(s->journal);
 }
 
-/* Clears the LSN that the connection waits for, which would be wrong in a later WAL. */
-static void forget_commit_wait(struct conn *c, void *ctx)
-{
-    (void)ctx;
-    c->commit_lsn = 0;
-}
-
 static enum rc take_logs(struct worker *leader)
 {
     (void)leader;
@@ -154,7 +147,6 @@ static enum rc take_logs(struct worker *leader)
         struct journal *j = w->shard.journal;
         shard_set_journal(&w->shard, NULL, false);
         journal_tail_close(&w->shard.tail);
-        worker_each_conn(w, forget_commit_wait, NULL);
         late.ending[i] = journal_switch_off(j) == RC_AGAIN ? j : NULL;
     }
     late.set = node.journal_set;

@@ -75,15 +75,15 @@ static bool write_all(void)
     return all;
 }
 
-static void when_alone(struct worker *w, bool alone)
+static void pause_and_reload(struct worker *w)
 {
-    enum rc rc = alone ? RC_CLOSED : RC_NOMEM;
-    if (alone && barrier_begin(w)) {
+    enum rc rc = RC_CLOSED;
+    if (barrier_begin(w)) {
         bool ready = write_all();
         rc = ready ? reload_all(w) : RC_AGAIN;
         barrier_end();
         if (!ready && reactor_now_ms(&w->shard.reactor) < run.until_ms) {
-            multishard_when_alone(w, when_alone);
+            worker_later(w, pause_and_reload);
             return;
         }
     }
@@ -108,7 +108,7 @@ static void begin(struct worker *w, struct everywhere *ask, void *why)
     run.ask = ask;
     run.why = why;
     run.until_ms = reactor_now_ms(&w->shard.reactor) + DISK_WAIT_MS_MAX;
-    multishard_when_alone(w, when_alone);
+    worker_later(w, pause_and_reload);
 }
 
 static void join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)

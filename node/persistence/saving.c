@@ -13,11 +13,11 @@ static int64_t mono_ms(void)
     return (int64_t)(clock_mono_ns(&clock_real) / 1000000);
 }
 
-static void when_alone(struct worker *w, bool alone)
+static void pause_and_begin(struct worker *w)
 {
     const struct saving *s = atomic_load(&now);
-    enum rc rc = alone ? RC_CLOSED : RC_NOMEM;
-    if (alone && barrier_begin(w)) {
+    enum rc rc = RC_CLOSED;
+    if (barrier_begin(w)) {
         rc = s->begin(w);
         barrier_end();
     }
@@ -30,7 +30,7 @@ bool saving_begin(struct worker *w, const struct saving *s)
     assert(w->index == 0);
     if (!atomic_compare_exchange_strong(&now, &none, s)) return false;
     atomic_store(&begin_ms, mono_ms());
-    multishard_when_alone(w, when_alone);
+    worker_later(w, pause_and_begin);
     return true;
 }
 

@@ -258,7 +258,7 @@ void job__submit(struct proxy_job *j)
     assert(j->client->unsent >= j->count &&
            (j->client->jobs == NULL) == (j->client->jobs_count == 0));
     struct proxy_client *p = j->client;
-    if (j->ask == NULL) j->pend = conn_pend(p->conn, 1, NULL);
+    if (j->ask == NULL) j->pend = conn_pend(p->conn);
     *(p->jobs == NULL ? &p->jobs : &p->last_job->next) = j;
     p->last_job = j;
     p->jobs_count++;

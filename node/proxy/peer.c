@@ -201,16 +201,19 @@ void peer__init(void)
     scope_command = derive("hello", "@SCOPE", 2, scope__run);
 }
 
-bool proxy_peer_command(struct conn *c, struct request *rq)
+enum admission proxy_peer_command(struct conn *c, struct request *rq)
 {
     if ((c->flags & (CONN_ADMIN_PORT | CONN_MULTI)) == CONN_ADMIN_PORT && c->worker->map != NULL &&
         bytes_is(rq->argv[0], "@SCOPE")) {
         rq->spec = &scope_command;
-        return true;
+        return ADMISSION_RUN;
     }
-    if (!conn_is_peer(c) || (c->flags & CONN_MULTI)) return catalog_own_command(c, rq);
+    if (!conn_is_peer(c) || (c->flags & CONN_MULTI)) {
+        (void)catalog_own_command(c, rq);
+        return ADMISSION_RUN;
+    }
     for (uint32_t i = 0; i < COUNT_OF(commands); i++)
         if (commands[i].name != NULL && bytes_equal(rq->argv[0], bytes_of(commands[i].name)))
             rq->spec = &commands[i];
-    return rq->spec != NULL;
+    return ADMISSION_RUN;
 }

@@ -248,9 +248,9 @@ job_merge replies__first, replies__workspace, replies__sum, replies__by_key, rep
 cmd_run_conn scatter__answer, scatter__answer_clock, scatter__answer_series;
 
 /* ---- Hooks that client.c registers. */
-bool proxy_admit(struct conn *c, struct request *rq); /* The ADMIT_ROUTE stage of admission. */
+admit_step proxy_admit; /* The ADMIT_ROUTE stage of admission. */
 /* The ADMIT_UNKNOWN stage: resolves the commands that only peers may send. */
-bool proxy_peer_command(struct conn *c, struct request *rq);
+admit_step proxy_peer_command;
 /* Returns true if `c` waits in a forwarded blocking command. */
 bool proxy_blocks(const struct conn *c);
 void proxy_accepted(struct conn *c);

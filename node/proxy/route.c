@@ -78,12 +78,12 @@ static bool may_overlap(const struct conn *c, uint16_t slot)
 bool route__may_start(struct conn *c, const struct request *rq, bool overlaps)
 {
     if (c->pends_count > 0 && !overlaps) {
-        dispatch__stall(c->worker, c, CONN_WAIT_ORDER);
+        conn_postpone(c, WAIT_ORDER);
         return false;
     }
     /* Pass a copy; these admission steps do not rewrite the request. */
     struct request inspected = *rq;
-    if ((c->flags & CONN_INSPECTED) && !admit_inspect(c, &inspected)) return false;
+    if ((c->flags & CONN_INSPECTED) && admit_inspect(c, &inspected) != ADMISSION_RUN) return false;
     proxy__client(c)->wrote |= (rq->spec->flags & MAY_WRITE) != 0;
     return true;
 }
@@ -93,7 +93,7 @@ static enum proxy_verdict after_jobs(struct conn *c, const struct request *rq)
 {
     (void)rq;
     if (proxy__of(c) == NULL || proxy__of(c)->jobs == NULL) return PROXY_LOCAL;
-    dispatch__stall(c->worker, c, CONN_WAIT_ORDER);
+    conn_postpone(c, WAIT_ORDER);
     return PROXY_TAKEN;
 }
 
@@ -266,21 +266,23 @@ static bool is_served_here(struct conn *c, const struct request *rq)
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
     if (cluster_admits(c, rq, &reply)) return flow_admits(c->worker, c, rq);
-    if (c->skip_batch != c->worker->batch_id) dispatch__refusal_end(c, &reply, start);
+    if (!conn_is_postponed(c)) dispatch__refusal_end(c, &reply, start);
     return false;
 }
 
 /* ---- Commands that change definitions, such as users and indexes. */
 
-static bool admit_definition(struct conn *c, struct request *rq)
+static enum admission admit_definition(struct conn *c, struct request *rq)
 {
-    if (conn_is_peer(c) ? !peer__admits(c, rq) : after_jobs(c, rq) == PROXY_TAKEN) return false;
+    if (conn_is_peer(c) ? !peer__admits(c, rq) : after_jobs(c, rq) == PROXY_TAKEN)
+        return admit_stopped(c);
     enum catalog_followers followers = catalog_followers_of(rq);
     catalog_take(rq);
-    if (!admit_locally(c, rq)) return false;
+    enum admission outcome = admit_locally(c, rq);
+    if (outcome != ADMISSION_RUN) return outcome;
     if ((c->flags & CONN_MULTI) && followers > proxy__client(c)->followers)
         proxy__of(c)->followers = (uint8_t)followers;
-    return true;
+    return ADMISSION_RUN;
 }
 
 static bool may_follow_definitions(struct conn *c, const struct request *rq)
@@ -293,21 +295,22 @@ static bool may_follow_definitions(struct conn *c, const struct request *rq)
     return error == NULL;
 }
 
-bool proxy_admit(struct conn *c, struct request *rq)
+enum admission proxy_admit(struct conn *c, struct request *rq)
 {
     bool direct = cluster_opts.mode == CLUSTER_MODE_REDIRECT && proxy__of(c) == NULL &&
                   !workspace_is_bound(c) && rq->spec->keys.first > 0 &&
                   !(c->flags & CONN_ADMIN_PORT) && !c->session.wants_proxy;
     if (!direct && catalog_takes(c, rq)) return admit_definition(c, rq);
-    if (!direct && !may_follow_definitions(c, rq)) return false;
+    if (!direct && !may_follow_definitions(c, rq)) return admit_stopped(c);
     enum proxy_verdict verdict = direct ? PROXY_LOCAL : proxy__route(c, rq);
-    if (verdict != PROXY_LOCAL) return verdict == PROXY_QUEUE;
+    if (verdict == PROXY_QUEUE) return ADMISSION_RUN;
+    if (verdict != PROXY_LOCAL) return conn_is_postponed(c) ? ADMISSION_WAIT : ADMISSION_TAKEN;
     if (unlikely(rq->spec->traits & TRAIT_CALLS_FUNCTION) && catalog_functions_lag(c->worker)) {
         flow_postpone(c);
-        return false;
+        return admit_stopped(c);
     }
     if (is_served_here(c, rq)) return admit_locally(c, rq);
     /* Fence a peer, so that the requests it sent after the refused one are refused too. */
-    if (conn_is_peer(c) && c->skip_batch != c->worker->batch_id) proxy__of(c)->peer.fenced = true;
-    return false;
+    if (conn_is_peer(c) && !conn_is_postponed(c)) proxy__of(c)->peer.fenced = true;
+    return admit_stopped(c);
 }

@@ -125,7 +125,7 @@ static int64_t token_length(struct bytes in, int64_t *count_out)
     if (type == RESP_SIMPLE || type == RESP_ERROR || type == RESP_BIGNUM)
         return line_end + 1 - in.data;
     if (type == RESP_ARRAY || type == RESP_SET || type == RESP_MAP)
-        return (int64_t)merge__head(in, count_out);
+        return (int64_t)dispatch_wire_head(in, count_out);
     return resp_value_skip(in.data, in.len);
 }
 

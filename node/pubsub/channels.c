@@ -156,13 +156,12 @@ static bool init(void)
 
 /* Pending pushes are delivered in the next loop iteration. Delay a subscriber's request once, so
  * that it gets the messages published before it unsubscribes. */
-static bool admit_after_pushes(struct conn *c, struct request *rq)
+static enum admission admit_after_pushes(struct conn *c, struct request *rq)
 {
     if (!(rq->spec->flags & CMD_WHILE_SUBSCRIBED) || !push_waits(c->worker) ||
         !channel_waits_once(c))
-        return true;
-    c->skip_batch = c->worker->batch_id;
-    return false;
+        return ADMISSION_RUN;
+    return conn_postpone(c, WAIT_TURN);
 }
 
 const struct worker_part pubsub_part = {.state_bytes = sizeof(struct pubsub),

@@ -137,6 +137,7 @@ static void run_monitor(struct call *c)
         return;
     }
     (void)idset_add(&monitors_of(conn->worker)->who, conn->id, conn->index);
+    part_use(PART_monitor);
     atomic_fetch_or_explicit(&node.monitors, UINT64_C(1) << conn->worker->index,
                              memory_order_relaxed);
     worker_everywhere(c, begin_part, everywhere_reply_ok, NULL);
@@ -164,13 +165,13 @@ static void close_part(struct worker *w)
     idset_free(&monitors_of(w)->who);
 }
 
-static bool admit(struct conn *c, struct request *rq)
+static enum admission admit(struct conn *c, struct request *rq)
 {
-    if (!monitor_on()) return true;
+    if (!monitor_on()) return ADMISSION_RUN;
     /* With MONITOR even reads create pushes, so they too wait for the backlog. */
-    if (dispatch_waits_for_pushes(c->worker, c)) return false;
+    if (dispatch_waits_for_pushes(c->worker, c)) return ADMISSION_WAIT;
     monitor_request(c->worker, c, rq);
-    return true;
+    return ADMISSION_RUN;
 }
 
 static const char *admit_call(struct worker *w, const struct request *rq, bool wrote)
@@ -186,7 +187,8 @@ static void describe(const struct conn *c, struct conn_traits *t)
     t->all_inspected |= monitor_on();
 }
 
-const struct worker_part monitor_part = {.state_bytes = sizeof(struct monitors),
+const struct worker_part monitor_part = {.on_demand = true,
+                                         .state_bytes = sizeof(struct monitors),
                                          .open = open_part,
                                          .iteration_end = end_iteration,
                                          .conn_closed = monitor_leave,

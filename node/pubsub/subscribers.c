@@ -67,11 +67,6 @@ static struct shelf *shelf_of(enum channel_kind kind, uint64_t hash)
 }
 static_assert(SHELVES == 1u << (64 - 60), "the hash has a shelf");
 
-static _Atomic uint64_t *count_for_dispatch(enum channel_kind kind)
-{
-    return kind == CHANNEL_KEYS ? &push_prefixes : &push_channels;
-}
-
 static bool enter(enum channel_kind kind, uint64_t hash, struct bytes name, uint32_t worker)
 {
     struct shelf *s = shelf_of(kind, hash);
@@ -79,7 +74,7 @@ static bool enter(enum channel_kind kind, uint64_t hash, struct bytes name, uint
     struct page *p = open_name(&s->names, kind, hash, name);
     if (p != NULL) {
         if (p->who.count == 0) atomic_fetch_add_explicit(&totals[kind], 1, memory_order_seq_cst);
-        if (p->who.count == 0) atomic_fetch_add(count_for_dispatch(kind), 1);
+        if (p->who.count == 0 && kind != CHANNEL_KEYS) atomic_fetch_add(&push_channels, 1);
         if (!idset_add(&p->who, worker + 1, 1)) idset_find(&p->who, worker + 1)->with++;
     }
     (void)pthread_rwlock_unlock(&s->lock);
@@ -95,7 +90,7 @@ static void strike(enum channel_kind kind, const struct page *mine, uint32_t wor
     if (p->who.count == 0) {
         close_name(&s->names, kind, p);
         atomic_fetch_sub_explicit(&totals[kind], 1, memory_order_relaxed);
-        atomic_fetch_sub(count_for_dispatch(kind), 1);
+        if (kind != CHANNEL_KEYS) atomic_fetch_sub(&push_channels, 1);
     }
     (void)pthread_rwlock_unlock(&s->lock);
 }
@@ -305,17 +300,16 @@ static size_t conn_bytes(const struct conn *c)
 
 /* In RESP2 a message looks like a reply, so a subscriber may send only commands whose replies
  * have the form of messages. */
-static bool admit(struct conn *c, struct request *rq)
+static enum admission admit(struct conn *c, struct request *rq)
 {
     if (c->session.proto != 2 || (rq->spec->flags & CMD_WHILE_SUBSCRIBED) || !channel_any(c))
-        return true;
+        return ADMISSION_RUN;
     char text[256];
     (void)snprintf(text, sizeof text,
                    "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / "
                    "RESET are allowed in this context",
                    commands_full_name(rq->spec));
-    dispatch_refuse(c, rq, text);
-    return false;
+    return dispatch_refuse(c, rq, text);
 }
 
 static void describe(const struct conn *c, struct conn_traits *t)

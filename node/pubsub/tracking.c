@@ -49,6 +49,7 @@ static struct for_conn who_runs(const struct worker *w)
 
 static void hear_changed(struct worker *w, struct bytes body)
 {
+    part_use(PART_tracking);
     buf_add_bytes(&trackings_of(w)->news, body);
 }
 
@@ -70,6 +71,7 @@ static void tell_prefixes(struct worker *w, struct bytes key, uint64_t by)
 static void hear_flushed(struct worker *w, struct bytes body)
 {
     (void)body;
+    part_use(PART_tracking);
     trackings_of(w)->flushed = true;
 }
 
@@ -136,8 +138,8 @@ static void reply_keys(struct reply *reply, struct bytes keys, struct bytes scop
     }
     int64_t left, len, count = 0;
     struct reply_later later = reply_later(reply, '*');
-    for (size_t at = merge__head(keys, &left); left-- > 0; at += (size_t)len + 2) {
-        at += merge__head(bytes_view(keys.data + at, keys.len - at), &len);
+    for (size_t at = dispatch_wire_head(keys, &left); left-- > 0; at += (size_t)len + 2) {
+        at += dispatch_wire_head(bytes_view(keys.data + at, keys.len - at), &len);
         struct bytes key = bytes_view(keys.data + at, (size_t)len);
         if (!scope_holds(scope, key)) continue;
         reply_bulk(reply, scope_strip(key));
@@ -458,7 +460,7 @@ static bool waits_for_eviction(struct conn *c, struct tracking *t, const struct 
     bool has_written = t->wrote_in_batch != 0 && t->wrote_in_batch != w->batch_id;
     if (has_written) t->wrote_in_batch = 0;
     if (has_written && c->pends_count == 0 && dispatch_evict_now(w)) {
-        c->skip_batch = w->batch_id;
+        conn_postpone(c, WAIT_TURN);
         return true;
     }
     if ((rq->spec->flags & (CMD_WRITE | CMD_MAY_REPLICATE)) || (c->flags & CONN_MULTI))
@@ -466,31 +468,29 @@ static bool waits_for_eviction(struct conn *c, struct tracking *t, const struct 
     return false;
 }
 
-/* Records the keys that a request reads. Returns false if it must first wait for earlier
- * requests. */
-static bool admit(struct conn *c, struct request *rq)
+/* Records the keys that a request reads. It may first have to wait for earlier requests. */
+static enum admission admit(struct conn *c, struct request *rq)
 {
     struct worker *w = c->worker;
     struct tracking *t = tracking_of(c);
-    if (t == NULL) return true;
-    if (waits_for_eviction(c, t, rq)) return false;
-    if (t->how & TRACKING_BCAST) return true;
+    if (t == NULL) return ADMISSION_RUN;
+    if (waits_for_eviction(c, t, rq)) return ADMISSION_WAIT;
+    if (t->how & TRACKING_BCAST) return ADMISSION_RUN;
     bool keeps = may_keep(c, t, rq);
     /* A queued command is recorded at EXEC. */
-    if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return true;
+    if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return ADMISSION_RUN;
     bool runs_others = rq->spec->spread == SPREAD_SCRIPT || (c->flags & CONN_MULTI);
     if (runs_others && keeps != t->scripts) {
         if (c->pends_count > 0) { /* An earlier script may still be running with the old setting. */
-            c->flags |= CONN_WAIT_ORDER;
-            c->skip_batch = w->batch_id;
-            return false;
+            conn_postpone(c, WAIT_ORDER);
+            return ADMISSION_WAIT;
         }
         set_reader(c, keeps);
     }
-    if (!keeps) return true;
+    if (!keeps) return ADMISSION_RUN;
     struct for_conn who = {.id = c->id, .index = c->index, .home = (uint16_t)w->index};
     read_keys(w, &who, rq);
-    return true;
+    return ADMISSION_RUN;
 }
 
 void tracking_leave(struct conn *c)
@@ -568,7 +568,8 @@ static void describe(const struct conn *c, struct conn_traits *t)
     t->tracking_target = own->to.id;
 }
 
-const struct worker_part tracking_part = {.state_bytes = sizeof(struct trackings),
+const struct worker_part tracking_part = {.on_demand = true,
+                                          .state_bytes = sizeof(struct trackings),
                                           .open = open_part,
                                           .go_on = go_on,
                                           .cron = cron,

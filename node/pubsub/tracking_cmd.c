@@ -235,7 +235,7 @@ static void run_tracking(struct call *c)
         /* Count the client now, so that no shard stops listening meanwhile. Its later requests
          * wait, so that they are tracked. */
         atomic_fetch_add_explicit(&tracking_clients, 1, memory_order_seq_cst);
-        call_conn(c)->flags |= CONN_WAIT_ORDER;
+        conn_wait(call_conn(c), WAIT_ORDER);
         worker_everywhere(c, listen_part, listening, a);
         return;
     }

@@ -87,9 +87,9 @@ static bool may_change(struct exec *x)
     if (w->stage != WORKER_RUNS || shard_keeps_keys(s->shared) || s->shared->refusing != 0 ||
         (w->map != NULL && !migration_is_stable(w, x->key.slot)))
         return false;
-    if (sched_is_empty(&s->sched)) return true;
-    return !sched_holds(&s->sched, x->key.hash) &&
-           !(queue_dead_key(x, x->key.name, &dead) && sched_holds(&s->sched, dead.hash));
+    if (!key_locks_any(&s->locks)) return true;
+    return !key_locks_has(&s->locks, x->key.hash) &&
+           !(queue_dead_key(x, x->key.name, &dead) && key_locks_has(&s->locks, dead.hash));
 }
 
 static void forget_old_ids(struct queue_edit *e)

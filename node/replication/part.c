@@ -29,6 +29,7 @@ void replication_wake(uint64_t workers, enum replication_wake why)
 {
     for (workers &= UINT64_MAX >> (64 - node.shards); workers != 0; workers &= workers - 1) {
         struct worker *w = node.workers[__builtin_ctzll(workers)];
+        part_use(PART_replication);
         if (atomic_fetch_or(due_of(w), why) == 0) reactor_wake(&w->shard.reactor);
     }
 }
@@ -121,9 +122,10 @@ static bool init(void)
 
 /* During FAILOVER, writes are paused rather than refused, because the failover may still be
  * aborted. */
-static bool admit(struct conn *c, struct request *rq)
+static enum admission admit(struct conn *c, struct request *rq)
 {
-    return (!failover_runs() || pause_admits(c, rq)) && role_admits(c, rq);
+    if (failover_runs() && pause_admits(c, rq) == ADMISSION_WAIT) return ADMISSION_WAIT;
+    return role_admits(c, rq) ? ADMISSION_RUN : ADMISSION_REFUSED;
 }
 
 static void describe(const struct conn *c, struct conn_traits *t)
@@ -131,7 +133,8 @@ static void describe(const struct conn *c, struct conn_traits *t)
     t->replica = replicas_has(c);
 }
 
-const struct worker_part replication_part = {.state_bytes = sizeof(uint32_t),
+const struct worker_part replication_part = {.on_demand = true,
+                                             .state_bytes = sizeof(uint32_t),
                                              .open = open_part,
                                              .iteration_end = end_iteration,
                                              .pending = pending,

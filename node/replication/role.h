@@ -16,7 +16,7 @@ void role_set_replica(bool replica);
 /* ---- Refusing commands according to node.role_limits. */
 
 void role_set_limit(enum role_limit limit, bool on);
-admit_step role_admits;
+bool role_admits(struct conn *c, struct request *rq); /* Returns false after replying an error. */
 call_step role_refuses_call;
 /* Returns the error for a script with these needs, or NULL if it may run. */
 const char *role_script_refusal(bool writes, bool fresh_data);

@@ -76,7 +76,7 @@ bool wait_release(struct conn *c, struct bytes error)
     buf_init(&counts, MEM_REPLY);
     reply_counts(&(struct reply){.out = &counts, .proto = c->session.proto}, x);
     forget(c);
-    c->flags &= ~(uint32_t)CONN_WAIT_PAUSE;
+    conn_resume(c, WAIT_PAUSE);
     conn_answer(c, pend, error.len > 0 ? error : buf_bytes(&counts));
     buf_free(&counts);
     return true;
@@ -87,7 +87,6 @@ static void check(struct wait *x)
     assert(x->conn->part[CONN_PART(wait)] == x);
     struct reactor *r = &x->conn->worker->shard.reactor;
     uint64_t now_ms = reactor_mono_ms(r), next_ms = now_ms + (x->logs > 0 ? DISK_POLL_MS : POLL_MS);
-    feed_settle(&x->mark);
     if (role_is_replica())
         (void)wait_release(x->conn, BYTES_LIT(WAIT_DEMOTED));
     else if (is_met(x) || now_ms >= x->until_ms || atomic_load(&node.stopping) ||
@@ -136,10 +135,10 @@ static void begin(struct call *call, struct wait *wanted, int64_t timeout_ms)
     x->next = *x->link;
     if (x->next != NULL) x->next->link = &x->next;
     *x->link = x;
-    x->pend = conn_pend(c, 1, NULL);
+    x->pend = conn_pend(c);
     c->part[CONN_PART(wait)] = x;
     /* These flags show the client as blocked, and let a disconnect be noticed. */
-    c->flags |= CONN_WAIT_ORDER | CONN_WAIT_PAUSE;
+    conn_wait(c, WAIT_ORDER | WAIT_PAUSE);
     node_count_blocked(1, x->until_ms != UINT64_MAX);
     atomic_fetch_or(&waiting_workers, UINT64_C(1) << w->index);
     replication_wake(UINT64_C(1) << w->index, WAKE_WAITERS);

@@ -1,6 +1,5 @@
 /* TXN BEGIN, COMMIT and ABORT, and the requests between them. Commands run on a draft, the
  * transaction's private copies of its keys (engines/txn). Each request is a step
- * (node/dispatch/step.h), which may run on any worker. A connection has only one step in flight,
  * so the thread that runs it owns the draft. */
 #include <stdio.h>
 #include <stdlib.h>
@@ -15,7 +14,6 @@
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/forward.h"
-#include "node/dispatch/step.h"
 #include "node/migration/migration.h"
 #include "node/proxy/proxy.h"
 #include "node/pubsub/channels.h"
@@ -36,9 +34,9 @@ struct transaction {
     struct step step; /* Must be first: the step is cast back to its transaction. */
     struct draft draft;
     struct worker *worker;
-    struct conn *conn; /* NULL if the connection left the transaction while a step was in flight. */
+    struct conn
+        *conn; /* NULL if the connection left the transaction while a step waited for its shards. */
     struct request rq; /* The request of the current step. */
-    struct buf args;   /* A copy of rq's arguments, if the step is detached. */
     bool read_committed, stepping, step_ok;
     struct timer hold;    /* Armed while the commit waits for a repeated search. */
     uint64_t held_at;     /* ask_releases() when that wait began. */
@@ -91,7 +89,7 @@ static void end(struct transaction *t)
         t->conn->part[CONN_PART(txn)] = NULL;
         t->conn = NULL;
     }
-    if (t->stepping) return; /* step_done() calls this function again. */
+    if (t->stepping) return; /* start() calls this function again. */
     roll_back(t);
     stat_bump(&all->open, UINT64_MAX);
     if (t->outcome != TIMED_OUT) stat_bump(&all->ended[t->outcome], 1);
@@ -131,46 +129,21 @@ static void refuse(struct conn *c, const struct request *rq, const char *error)
     dispatch__reply_error(c, error);
 }
 
-/* ---- Running a request of the transaction as a step (node/dispatch/step.h) */
-
-static void detach(struct step *s)
-{
-    struct transaction *t = (struct transaction *)s;
-    size_t bytes = t->rq.argc * sizeof(struct bytes);
-    for (uint32_t i = 0; i < t->rq.argc; i++)
-        bytes += t->rq.argv[i].len;
-    struct bytes *argv = buf_room(&t->args, bytes);
-    t->args.len = t->rq.argc * sizeof *argv;
-    for (uint32_t i = 0; i < t->rq.argc; i++) {
-        argv[i] = bytes_view(t->args.data + t->args.len, t->rq.argv[i].len);
-        buf_add_bytes(&t->args, t->rq.argv[i]);
-    }
-    t->rq.argv = argv;
-}
-
-static void step_done(struct step *s)
-{
-    struct transaction *t = (struct transaction *)s;
-    t->stepping = false;
-    buf_free(&t->args);
-    note_use(t);
-    if (t->conn == NULL || is_commit(t->rq.spec))
-        end(t);
-    else if (!t->step_ok)
-        txn_refused(t->conn, t->rq.spec);
-}
-
-/* Starts a step. t may be freed by the time this returns. */
+/* Runs a step. t may be freed by the time this returns. */
 static void start(struct transaction *t, const struct request *rq, struct step step)
 {
-    if (step.shards == 0) step.shards = UINT64_C(1) << t->worker->index;
-    step.detach = detach;
-    step.done = step_done;
+    if (step.shards == 0) step.shards = shard_bit(t->worker->index);
     t->step = step;
     t->rq = *rq;
     t->stepping = true;
     t->step_ok = false;
-    if (!step_start(t->conn, rq->spec, &t->step)) t->stepping = false;
+    bool is_answered = dispatch_step(t->conn, rq, &t->step);
+    t->stepping = false;
+    note_use(t);
+    if (t->conn == NULL || (is_answered && is_commit(rq->spec)))
+        end(t);
+    else if (is_answered && !t->step_ok)
+        txn_refused(t->conn, rq->spec);
 }
 
 static void note_conflict(struct transaction *t, const struct reply *reply)
@@ -209,7 +182,7 @@ static void listing_step(struct step *s, struct worker *w, struct reply *reply)
 {
     struct transaction *t = (struct transaction *)s;
     struct buf wire = {.tag = MEM_REPLY};
-    multi_run_spread(&w->cross, &t->rq, &(struct reply){.out = &wire, .proto = reply->proto});
+    dispatch_run_held(&w->cross, &t->rq, &(struct reply){.out = &wire, .proto = reply->proto});
     reply->errored = wire.data[0] == '-';
     if (reply->errored)
         reply_raw(reply, buf_bytes(&wire));
@@ -277,8 +250,9 @@ static void commit_step(struct step *s, struct worker *w, struct reply *reply)
 
 /* Refuses the commit and returns false if this node does not serve the slot. That includes a
  * migrating slot, whose keys may be on either node. */
-static bool is_served_here(void *arg, uint16_t slot)
+static bool is_served_here(void *arg, const struct db_key *key)
 {
+    uint16_t slot = key->slot;
     struct transaction *t = arg;
     struct conn *c = t->conn;
     const struct worker *w = t->worker;
@@ -302,10 +276,9 @@ static bool is_served_here(void *arg, uint16_t slot)
 static bool admit(struct conn *c, struct request *rq)
 {
     struct worker *w = c->worker;
-    if (admit__request(w, c, rq)) return txn_of(c) != NULL;
-    /* A stalled request was not refused. It is parsed again later. */
-    if (c->skip_batch != w->batch_id) txn_refused(c, rq->spec);
-    return false;
+    enum admission outcome = admit__request(w, c, rq);
+    if (outcome != ADMISSION_RUN && outcome != ADMISSION_WAIT) txn_refused(c, rq->spec);
+    return outcome == ADMISSION_RUN && txn_of(c) != NULL;
 }
 
 /* Admits the commit as a read or a write without keys, so that roles, pauses, leases and frozen
@@ -327,7 +300,7 @@ static void poll_hold(struct timer *timer)
     if (t->held_at == ask_releases())
         reactor_arm(&t->worker->shard.reactor, timer, 1);
     else
-        conn_unblock(t->conn, CONN_WAIT_PAUSE);
+        conn_resume(t->conn, WAIT_PAUSE);
 }
 
 /* Stalls a multi-document commit while searches are being repeated (node/dispatch/ask.h), and
@@ -340,8 +313,13 @@ static bool waits_for_searches(struct transaction *t)
     if (!ask_holds_commits() || t->held_at != ask_releases()) return false;
     t->hold.fire = poll_hold;
     reactor_arm(&t->worker->shard.reactor, &t->hold, 1);
-    dispatch__stall(t->worker, t->conn, CONN_WAIT_PAUSE);
+    conn_postpone(t->conn, WAIT_PAUSE);
     return true;
+}
+
+static bool each_key(struct step *s, bool (*each)(void *ctx, const struct db_key *key), void *ctx)
+{
+    return draft_each_key(&((struct transaction *)s)->draft, each, ctx);
 }
 
 static void commit(struct transaction *t, const struct request *rq)
@@ -367,10 +345,13 @@ static void commit(struct transaction *t, const struct request *rq)
         return;
     }
     if (waits_for_searches(t)) return;
-    if (t->worker->map != NULL && !draft_each_slot(d, is_served_here, t)) return;
+    if (t->worker->map != NULL && !draft_each_key(d, is_served_here, t)) return;
     if (admit_commit(t->conn, rq, d))
         start(t, rq,
-              (struct step){.run = commit_step, .shards = d->shards, .writes = d->written != 0});
+              (struct step){.run = commit_step,
+                            .each_key = each_key,
+                            .shards = d->shards,
+                            .writes = d->written != 0});
 }
 
 /* ---- The requests between BEGIN and COMMIT */
@@ -433,9 +414,9 @@ static bool searches_draft(struct transaction *t, const struct request *rq)
                      "that this transaction has written. Search before writing them, or "
                      "after TXN COMMIT");
     else if (ask_awaits_index(w, rq))
-        t->conn->skip_batch = w->batch_id; /* Retry in the next loop iteration. */
+        conn_postpone(t->conn, WAIT_TURN);
     else
-        start(t, rq, (struct step){.run = search_step, .shards = shards_all(), .here = true});
+        start(t, rq, (struct step){.run = search_step, .shards = shards_all()});
     return true;
 }
 
@@ -452,27 +433,22 @@ static bool run_admitted(struct transaction *t, struct request *rq, enum cmd_txn
     if (rule == IN_TXN_KEYS || rule == IN_TXN_PUSH) {
         step = (struct step){.run = rule == IN_TXN_KEYS ? command_step : push_step,
                              .shards = dispatch__shards_of(t->worker, rq)};
-        /* A script runs on this thread, because txn_refuses_call() needs the connection. */
-        step.here = rq->spec->spread == SPREAD_SCRIPT;
-        if (step.here) step.shards |= links_of_keys(rq->spec, rq->argv, rq->argc, &t->worker->args);
+        if (rq->spec->spread == SPREAD_SCRIPT)
+            step.shards |= links_of_keys(rq->spec, rq->argv, rq->argc, &t->worker->args);
     } else if (rule != IN_TXN_MESSAGE) {
         if (!watch(t, rq) || searches_draft(t, rq)) return false;
         if (rule != IN_TXN_LISTING || t->draft.written == 0) return true;
-        step = (struct step){
-            .run = listing_step, .shards = UINT64_MAX >> (64 - node.shards), .here = true};
+        step = (struct step){.run = listing_step, .shards = UINT64_MAX >> (64 - node.shards)};
     }
     start(t, rq, step);
     return false;
 }
 
-static bool txn_request(struct conn *c, struct request *rq)
+static enum admission txn_request(struct conn *c, struct request *rq)
 {
     struct transaction *t = txn_of(c);
     char error[256];
-    if (c->pends_count > 0) {
-        dispatch__stall(c->worker, c, CONN_WAIT_ORDER);
-        return false;
-    }
+    if (c->pends_count > 0) return conn_postpone(c, WAIT_ORDER);
     enum cmd_txn rule = rule_of(rq);
     note_use(t);
     if (t->outcome == TIMED_OUT && (rule != IN_TXN_PLAIN || is_commit(rq->spec))) {
@@ -491,9 +467,9 @@ static bool txn_request(struct conn *c, struct request *rq)
                        commands_full_name(rq->spec));
         refuse(c, rq, error);
     } else if (admit(c, rq)) {
-        return rule == IN_TXN_PLAIN || run_admitted(t, rq, rule);
+        if (rule == IN_TXN_PLAIN || run_admitted(t, rq, rule)) return ADMISSION_RUN;
     }
-    return false;
+    return conn_is_postponed(c) ? ADMISSION_WAIT : ADMISSION_TAKEN;
 }
 
 static const char *txn_refuses_call(struct worker *w, const struct request *rq, bool wrote)
@@ -539,7 +515,6 @@ static void run_begin(struct call *call)
                                   .draft.scope = scope_copy(workspace_scope(c)),
                                   .worker = c->worker,
                                   .conn = c,
-                                  .args.tag = MEM_CONN,
                                   .writes.tag = MEM_CONN,
                                   .conflict.tag = MEM_CONN,
                                   .read_committed = options == 1};
@@ -611,7 +586,7 @@ static void time_out(struct conn *c, void *ctx)
     struct transaction *t = txn_of(c);
     (void)ctx;
     if (t == NULL || t->stepping || t->outcome == TIMED_OUT) return;
-    if (c->flags & (CONN_WAIT_ORDER | CONN_WAIT_ROOM | CONN_WAIT_PAUSE)) note_use(t);
+    if (c->waits & (WAIT_ORDER | WAITS_IN_QUEUE | WAIT_PAUSE)) note_use(t);
     uint64_t idle_ms = reactor_mono_ms(&t->worker->shard.reactor) - t->used_ms;
     if (idle_ms <= (uint64_t)txn_settings.idle_s * 1000) return;
     roll_back(t);

@@ -128,11 +128,11 @@ static const char *rewrite(struct conn *c, struct request *rq)
     return NULL;
 }
 
-static bool admit(struct conn *c, struct request *rq)
+static enum admission admit(struct conn *c, struct request *rq)
 {
     const char *error = rewrite(c, rq);
-    if (error != NULL) dispatch_refuse(c, rq, error);
-    return error == NULL && c->skip_batch != c->worker->batch_id;
+    if (error != NULL) return dispatch_refuse(c, rq, error);
+    return conn_is_postponed(c) ? ADMISSION_WAIT : ADMISSION_RUN;
 }
 
 /* Rewrites a command that a script calls, in the shard's scratch memory. */
@@ -164,8 +164,8 @@ static bool purge_slice(struct task *t, uint32_t budget_us)
            (ws->state != WORKSPACE_DROPPED || ws->totals->keys == 0))
         p->purge_at++;
     if (ws == NULL || node.stopping || node_loading() || shard_keeps_keys(s->shared)) return false;
-    /* A transaction may have locked some of these keys, so try again later. */
-    if (!sched_is_empty(&s->sched)) return true;
+    /* Some of these keys may be locked, so try again later. */
+    if (key_locks_any(&s->locks)) return true;
     struct arena_mark mark = arena_mark(&s->scratch);
     struct exec x = s->run;
     /* Expired keys are deleted like the others, without an "expired" event. */
@@ -180,7 +180,7 @@ static bool purge_slice(struct task *t, uint32_t budget_us)
 static void close_if_orphaned(struct conn *c, void *shard)
 {
     if (workspace_is_bound(c) &&
-        ((c->flags & CONN_WAIT_KEYS) || conn_traits(c).blocks_elsewhere ||
+        ((c->waits & WAIT_BLOCKED) || conn_traits(c).blocks_elsewhere ||
          conn_traits(c).subscriber) &&
         workspace_active(shard, workspace_scope(c)) == NULL)
         conn_close_now(c);

@@ -35,18 +35,19 @@ static void reply_id(struct reply *reply, const struct workspace_definition *def
 
 /* ---- changing the catalog */
 
-bool workspace__add_id(struct conn *c, struct request *rq)
+enum admission workspace__add_id(struct conn *c, struct request *rq)
 {
     struct worker *w = c->worker;
     struct workspace_definition def;
-    if (workspace_parse(rq->argv + 2, rq->argc - 2, &def) != NULL || def.scope.len > 0) return true;
+    if (workspace_parse(rq->argv + 2, rq->argc - 2, &def) != NULL || def.scope.len > 0)
+        return ADMISSION_RUN;
     struct scope scope = scope_new(!def.spread, reactor_now_ms(&w->shard.reactor));
     struct bytes *argv = arena_alloc(&w->args, (rq->argc + 2) * sizeof *argv);
     rq->argv = memcpy(argv, rq->argv, rq->argc * sizeof *argv);
     argv[rq->argc++] = BYTES_LIT("ID");
     argv[rq->argc++] = scope_id(scope_bytes(&scope), arena_alloc(&w->args, SCOPE_ID_TEXT));
     rq->wire_bytes += 2 * SCOPE_ID_TEXT;
-    return true;
+    return ADMISSION_RUN;
 }
 
 /* Purges all remaining keys, so that a dropped workspace that is created again starts empty. */

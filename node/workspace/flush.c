@@ -40,7 +40,7 @@ static void poll_conn(struct conn *c, void *worker)
         poll_soon(w);
     } else if (b->waits) {
         b->waits = false;
-        conn_unblock(c, CONN_WAIT_ORDER);
+        conn_resume(c, WAIT_ORDER);
     }
 }
 
@@ -50,16 +50,10 @@ void workspace__poll(struct timer *t)
     worker_each_conn(worker_self(), poll_conn, worker_self());
 }
 
-void workspace__come_again(struct conn *c)
-{
-    c->flags |= CONN_WAIT_ORDER;
-    c->skip_batch = c->worker->batch_id;
-}
-
 void workspace__wait_for_flush(struct conn *c)
 {
     workspace__binding(c)->waits = true;
-    workspace__come_again(c);
+    conn_postpone(c, WAIT_ORDER);
     poll_soon(c->worker);
 }
 
@@ -84,31 +78,23 @@ static bool begin_flush(struct conn *c, struct workspace_totals *totals)
     return true;
 }
 
-bool workspace__flush_in_slices(struct conn *c, struct request *rq)
+enum admission workspace__flush_in_slices(struct conn *c, struct request *rq)
 {
     struct worker *w = c->worker;
-    if (rq->spec->run != workspace_run_flush) return true;
+    if (rq->spec->run != workspace_run_flush) return ADMISSION_RUN;
     if (c->pends_count > 0) { /* Wait for earlier requests, or for the previous slice. */
-        workspace__come_again(c);
-        return false;
+        conn_postpone(c, WAIT_ORDER);
+        return ADMISSION_WAIT;
     }
     const struct workspace *ws = workspace_find(&w->shard, workspace_scope(c));
     if (workspace__binding(c)->flush == 0) {
-        if (!is_large(&w->shard, ws)) return true;
+        if (!is_large(&w->shard, ws)) return ADMISSION_RUN;
         if (!begin_flush(c, ws->totals)) {
             workspace__wait_for_flush(c);
-            return false;
+            return ADMISSION_WAIT;
         }
     }
-    if (!atomic_exchange(&ws->totals->flush_has_more, false)) return true;
-    struct request slice = *rq;
-    uint8_t reply_mode = c->session.reply_mode;
-    slice.spec = workspace__slice_spec(rq->spec);
-    c->session.reply_mode = REPLY_OFF;
-    dispatch_everywhere(w, c, &slice);
-    c->session.reply_mode = reply_mode;
-    /* The slice was stalled and has not run. */
-    if (c->skip_batch == w->batch_id) ws->totals->flush_has_more = true;
-    c->skip_batch = w->batch_id;
-    return false;
+    if (!atomic_exchange(&ws->totals->flush_has_more, false)) return ADMISSION_RUN;
+    if (!dispatch_slice(c, rq, workspace__slice_spec(rq->spec))) ws->totals->flush_has_more = true;
+    return conn_postpone(c, WAIT_TURN);
 }

@@ -239,7 +239,7 @@ bool workspace__has_turn(struct conn *c, struct workspace *ws)
         return true;
     }
     struct workspace_worker *own = part_state(w, workspace);
-    workspace__come_again(c);
+    conn_postpone(c, WAIT_ORDER);
     if (!b->waits_for_turn) buf_add(&own->waiting, &c, sizeof(struct conn *));
     b->waits_for_turn = true;
     task_wake(&r->tasks, &own->turns);
@@ -276,7 +276,7 @@ bool workspace__give_turns(struct task *t, uint32_t budget_us)
         workspace__binding(c)->waits_for_turn = false;
         /* What is parsed beyond the turn would only be parsed again. */
         c->iteration_commands = ITERATION_CONN_COMMANDS_MAX - ITERATION_COMMANDS - 1;
-        conn_unblock(c, CONN_WAIT_ORDER);
+        conn_resume(c, WAIT_ORDER);
     }
     own->waiting.len = kept * sizeof(struct conn *);
     if (kept > 0 && !timer_armed(&own->turn_timer)) reactor_arm(r, &own->turn_timer, 1);

@@ -57,7 +57,6 @@ void workspace__on_turn_timer(struct timer *t);
 void workspace__stop_waiting(struct conn *c);
 
 /* ---- Flushing a workspace in slices (flush.c) */
-void workspace__come_again(struct conn *c); /* Stalls c until conn_unblock(c, CONN_WAIT_ORDER). */
 /* Stalls c until the workspace's flush has ended. */
 void workspace__wait_for_flush(struct conn *c);
 void workspace__flush_closed(struct conn *c);

@@ -1,9 +1,9 @@
 /* shard/base/planted.h: mistakes that tests plant, in a node or in a part of one, to see that they would be found.
  *
- *     if (planted(SKIP_LOCK)) …
+ *     if (planted(LOSE_PART)) …
  *
  * Without MOON_TEST planted() is the constant false: nothing of it is in a release. With it, a node plants what
- * MOON_PLANT names (`MOON_PLANT=skip-lock,own-wal-only`), unit tests and simulations call plant(). */
+ * MOON_PLANT names (`MOON_PLANT=lose-part,own-wal-only`), unit tests and simulations call plant(). */
 #ifndef MOON_BASE_PLANTED_H
 #define MOON_BASE_PLANTED_H
 
@@ -12,17 +12,7 @@
 
 // clang-format off
 #define PLANTS(X) \
-    X(LONE_WITHOUT_TICKET, "lone-without-ticket", "lone commands that wait inherit no ticket") \
-    X(SKIP_LOCK, "skip-lock", "the first key of a part gets no key lock") \
-    X(RUN_BEFORE_GRANT, "run-before-grant", "a part runs when it is granted, not when all are") \
-    X(LEAVE_EARLY, "leave-early", "key locks go when they are granted, before the part runs") \
-    X(SERVE_BEHIND, "serve-behind", "who serves a key goes behind those that wait") \
-    X(NEVER_RECALL, "never-recall", "what was granted is not taken back for a smaller ticket") \
-    X(RECALL_BEGUN, "recall-begun", "a grant is taken back although all shards have granted") \
-    X(OVERTAKE_OWN, "overtake-own", "a transaction goes before its connection's own commands") \
-    X(COLLECT_UNCHECKED, "collect-unchecked", "reads of several shards do not look whether anything has changed") \
-    X(COLLECT_BLIND, "collect-blind", "reads of several shards look past key locks") \
-    X(LOCK_UNSTAMPED, "lock-unstamped", "exclusive key locks stamp no key") \
+    X(ORDER_IGNORED, "order-ignored", "a pipeline's requests to several shards do not wait for each other") \
     X(NO_LEASE, "no-lease", "a primary serves without a lease of its replicas") \
     X(ACK_EARLY, "ack-early", "replies of a sync group do not wait for its replicas") \
     X(HANG_UNNOTICED, "hang-unnoticed", "a primary keeps its role when its disk or a shard hangs") \
@@ -39,9 +29,7 @@
     X(WATCH_UNCHECKED, "watch-unchecked", "EXEC runs whatever became of the watched keys") \
     X(LAST_WAITER_FIRST, "last-waiter-first", "who came last to a key is served first") \
     X(CUT_LARGE, "cut-large", "the WAL refuses writes inside a transaction once 32 MiB wait for the disk") \
-    X(STREAM_BLOCKS, "stream-blocks", "a stream that is logged in blocks does not reach a Redis replica") \
-    X(REPEAT_DROPPED, "repeat-dropped", "a search that is repeated under `always` loses its place among the replies that wait") \
-    X(NO_MEMORY_ALONE, "no-memory-alone", "who wants all shards to itself finds no memory on another") /* no mistake, but rare */
+    X(STREAM_BLOCKS, "stream-blocks", "a stream that is logged in blocks does not reach a Redis replica")
 // clang-format on
 
 enum plant {

@@ -217,5 +217,5 @@ void shard_unwait(struct shard *s, struct waiter_part *p)
     }
     waiters_drop(&s->waiters, &p->in);
     /* A locked key may have been waiting to serve this client. */
-    if (unlikely(s->serving.keys != NULL)) shard__serve_again(s);
+    if (unlikely(s->serving.keys != NULL)) s->serving.due = true;
 }

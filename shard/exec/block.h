@@ -75,23 +75,16 @@ void shard_unwait(struct shard *s, struct waiter_part *p);
 /* Serves the waiters of keys that have become ready, and reports each through s->on_served. Call
  * it after each command, or after the last command of an EXEC.
  *
- * A key that cannot be served yet is locked against other commands (serve.c). When
- * shard_serves_later() is true, the shard's own thread calls shard_serve_kept() for such keys,
- * while it also holds the shards that shard_serves_apart() returns (see serves_cross). */
+ * A key that cannot be served yet is locked against other commands (serve.c), and
+ * shard_serve_kept() tries such keys again. It is due after s->on_kept, and when
+ * shard_serves_later() is true. */
 void shard_serve_waiters(struct shard *s);
 void shard_serve_kept(struct shard *s);
-uint64_t shard_serves_apart(const struct shard *s);
 static inline bool shard_serves_later(const struct shard *s)
 {
     return unlikely(s->serving.keys != NULL) &&
-           atomic_load_explicit(&s->serving.due, memory_order_seq_cst);
+           (s->serving.due || unlock_wait_is_over(&s->serving.claims, s->shared));
 }
-/* Implements tx_ops.serve: notes that a lock for serving waiters was granted. Returns the shard
- * that serves them, which the caller must wake unless it is its own. */
-struct shard *shard_kept(struct sched_entry *e);
-/* Releases the locks on this shard's keys that other shards took to serve waiters and no longer
- * need (s->serving.let_go). */
-void shard_let_go(struct shard *s);
 static inline bool shard_has_ready(const struct shard *s)
 {
     return unlikely(s->waiters.ready_head != NULL);

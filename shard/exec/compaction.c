@@ -141,11 +141,10 @@ static uint32_t urgency(const struct shard *s, struct resident r)
     return percent > near_limit ? percent : near_limit;
 }
 
-/* True if a multi-shard transaction has locked the key. */
 static bool is_locked(void *shard, const struct record *r)
 {
     const struct shard *s = shard;
-    return !sched_is_empty(&s->sched) && sched_holds(&s->sched, hash_bytes(record_key(r)));
+    return key_locks_any(&s->locks) && key_locks_has(&s->locks, hash_bytes(record_key(r)));
 }
 
 void compaction_poll(struct shard *s)

@@ -21,8 +21,6 @@ struct cross {
     /* The shards that a script has taken since it began. Each keeps the time at which it was
      * taken. */
     uint64_t added;
-    /* All shards are held, and every key lock belongs to this command. */
-    bool alone;
     bool in_tx;
     /* The hold began in the middle of a script on the home shard. cross_end() clears it. */
     bool inside;
@@ -33,7 +31,7 @@ struct cross {
     int64_t home_ms, others_ms;
 };
 
-/* Begins a cross-shard run. The caller has set home, shard, count, mask, alone and inside. All
+/* Begins a cross-shard run. The caller has set home, shard, count, mask and inside. All
  * shards get one common current time. The exception is the home shard of a running script, which
  * keeps the time at which the script began; no other command has seen that shard since. */
 void cross_begin(struct cross *s);

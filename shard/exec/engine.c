@@ -31,7 +31,6 @@ struct engines {
     struct answering *asked, **asked_tail;
     struct task upkeep;       /* The task that gives each value in `queue` a slice in turn. */
     struct engine_link queue; /* Head of a circular list of values with pending work. */
-    atomic_bool roused;       /* Some host is. */
     bool is_held;             /* engine_answer_held() is running, so the event loop is not. */
     uint32_t count;
     struct engine_host host[];
@@ -308,19 +307,13 @@ void engine_wake(struct engine_host *h)
 void engine_rouse(struct engine_host *h)
 {
     if (atomic_exchange(&h->roused, true)) return;
-    h->shard->engines->roused = true;
+    h->shard->has_roused_engine = true;
     reactor_wake(&h->shard->reactor);
-}
-
-bool engines_are_roused(const struct shard *s)
-{
-    return s->engines != NULL && s->engines->roused;
 }
 
 void engines_wake_roused(struct shard *s)
 {
-    if (likely(!engines_are_roused(s))) return;
-    s->engines->roused = false;
+    s->has_roused_engine = false;
     for (uint32_t i = 0; i < s->engines->count; i++)
         if (atomic_exchange(&s->engines->host[i].roused, false)) engine_wake(&s->engines->host[i]);
 }

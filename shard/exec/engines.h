@@ -59,9 +59,7 @@ void engine_answer_begin(struct shard *s, const struct engine *engine, struct en
 bool engine_answer_held(struct shard *s, const struct engine *engine, struct engine_answer *a,
                         uint32_t budget_us);
 
-/* The shard's thread must not sleep while engines_are_roused(), and calls engines_wake_roused()
- * in each loop iteration. */
-bool engines_are_roused(const struct shard *s);
+/* The shard's thread calls it when s->has_roused_engine is set, and must not sleep before. */
 void engines_wake_roused(struct shard *s);
 
 /* The function by which engine_ask() reaches all shards. It is set once, before any shard runs. */

@@ -531,10 +531,10 @@ static bool evict_key(struct exec *x, const struct candidate *victim)
     return true;
 }
 
-/* True if a multi-shard transaction has locked the key, which must then stay. */
+/* A locked key must stay. */
 static bool is_held(const struct shard *s, const struct candidate *c)
 {
-    return !sched_is_empty(&s->sched) && sched_holds(&s->sched, c->hash);
+    return key_locks_has(&s->locks, c->hash);
 }
 
 /* Evicts up to `keys` keys. Returns false if there is nothing more to do now. */

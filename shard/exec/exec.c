@@ -139,13 +139,11 @@ bool exec_try_reserve(struct exec *x, size_t bytes)
     return shard__reserve(x->shard, x->shard, bytes) == RC_OK;
 }
 
-/* True if an expired key must not be deleted now, and only reads as absent. A key locked by a
- * multi-shard transaction stays, because that transaction may run at an earlier time than this
- * command. All keys stay while clients are paused, and on a replica. */
+/* True if an expired key must not be deleted now, and only reads as absent. A locked key stays for
+ * the holder of its lock. All keys stay while clients are paused, and on a replica. */
 static inline bool must_stay(const struct exec *x, uint64_t hash)
 {
-    return (!sched_is_empty(&x->shard->sched) && sched_holds(&x->shard->sched, hash)) ||
-           shard_keeps_keys(x->shard->shared);
+    return key_locks_has(&x->shard->locks, hash) || shard_keeps_keys(x->shard->shared);
 }
 
 /* Expires the open key, or the expired fields of its hash. The key may be gone afterwards. */
@@ -360,30 +358,18 @@ void exec_load(const struct keyspace *ks, const struct db_key *keys, uint32_t co
     }
 }
 
-static struct db_key key_at(const struct exec *x, uint32_t arg)
-{
-    if (likely(x->known == NULL)) return exec_key(x, x->argv[arg]);
-    uint32_t first = (uint32_t)x->spec->keys.first, step = (uint32_t)x->spec->keys.step;
-    uint32_t i = (arg - first) / step;
-    return (struct db_key){.name = x->argv[arg],
-                           .hash = x->known->hashes[i],
-                           .slot = x->known->slots[i],
-                           .db = x->key.db};
-}
-
 static void keys_ahead(const struct exec *x, struct exec_keys *k)
 {
-    bool loaded = x->known != NULL && x->known->loaded;
     const struct keyspace *of[EXEC_KEYS_AHEAD];
     k->at = k->known = 0;
     for (uint32_t i = k->next; i < x->argc && k->known < EXEC_KEYS_AHEAD; i += k->step) {
         struct db_key *key = &k->ahead[k->known];
-        *key = key_at(x, i);
+        *key = exec_key(x, x->argv[i]);
         of[k->known] = x->cross == NULL ? x->ks : exec__core_of(x, key->slot)->ks;
-        if (!loaded) db_prefetch_slot(of[k->known], key);
+        db_prefetch_slot(of[k->known], key);
         k->known++;
     }
-    if (k->known > 1 && !loaded) /* A single key was prefetched by dispatch. */
+    if (k->known > 1) /* A single key was prefetched by dispatch. */
         load_keys(of, k->ahead, k->known, x->spec->flags & CMD_WRITE);
 }
 
@@ -452,13 +438,12 @@ __attribute__((noinline)) static void tell_listeners(struct exec *x, struct chan
     if (s->engines_listen != 0) engine__changed(x, c, why, was);
 }
 
-/* Updates the key's version stamp and notifies watchers, waiters and engines. `was` is the
+/* Notifies watchers, waiters and engines. `was` is the
  * deleted record, still intact, or NULL. */
 static inline void note_change(struct exec *x, struct change *c, enum engine_why why,
                                const struct record *was, bool is_there)
 {
     const struct shard *s = x->shard;
-    stamps_note(s->stamps, c->key.hash);
     if (unlikely((s->watches.count | s->waiters.count | s->engines_listen) != 0))
         tell_listeners(x, c, why, was, is_there);
 }
@@ -506,7 +491,6 @@ void exec_commit_uncounted(struct exec *x, struct change *c)
 {
     assert(c->e.was != NULL);
     exec_put_back(x, c);
-    stamps_note(x->shard->stamps, c->key.hash);
     if (unlikely(x->shard->engines_listen != 0)) engine__changed(x, c, ENGINE_WRITTEN, NULL);
 }
 

@@ -104,14 +104,6 @@ struct block_run;
 struct shard; /* Defined in shard.h. Commands need only this header. */
 struct cross; /* Defined in cross.h. */
 
-/* Hashes and slots of a request's keys, in argument order, as computed when it was split by
- * shard. */
-struct exec_known {
-    const uint64_t *hashes;
-    const uint16_t *slots;
-    bool loaded; /* exec_load() has just prefetched these keys. */
-};
-
 struct exec {
     struct shard *shard;
     struct keyspace *ks;
@@ -137,8 +129,6 @@ struct exec {
     bool in_script;         /* A script called the command through redis.call. */
     uint8_t access;         /* Bits of enum exec_access. */
     struct block_run *wait; /* Set if the command may block (block.h); NULL if it must not. */
-    /* Hashes and slots of all keys, or NULL if they are not computed. */
-    const struct exec_known *known;
     /* Set if the keys are on several shards. `shard` and `ks` then follow the key last accessed. */
     struct cross *cross;
     /* Events to report when the command ends, allocated in `scratch`. */

@@ -78,8 +78,6 @@ COLD enum rc exec__reserve_cross(struct exec *x, size_t bytes);
 /* Ends a run of a blocking command. Unless it waits, it either claims the waiter or its reply is
  * discarded. */
 void exec__close_run(struct exec *x, struct block_run *run);
-/* Schedules another attempt to serve the keys that are locked for waiters. */
-void shard__serve_again(struct shard *s);
 void shard__serve_fini(struct shard *s);
 /* evict.c: at the start of a loop iteration, works out how much memory to free and whether
  * eviction is possible. */

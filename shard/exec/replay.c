@@ -156,14 +156,12 @@ static enum rc may_run(struct shard *s, const struct exec *x, size_t bytes)
         return RC_OK;
     }
     enum rc rc = shard_may_run(s, CMD_WRITE, bytes);
-    if (rc != RC_OK || likely(sched_is_empty(&s->sched))) return rc;
+    if (rc != RC_OK || !key_locks_any(&s->locks)) return rc;
     uint32_t *at = arena_alloc(x->scratch, x->argc * sizeof *at);
-    uint64_t *hashes = arena_alloc(x->scratch, x->argc * sizeof *hashes);
     uint32_t n = spec_key_positions(x->spec, x->argv, x->argc, at);
     for (uint32_t i = 0; i < n; i++)
-        hashes[i] = hash_bytes(x->argv[at[i]]);
-    enum sched_mode mode = n > 0 ? SCHED_WRITE : SCHED_ALL_WRITE;
-    return sched_must_wait(&s->sched, mode, hashes, n, 0) ? RC_AGAIN : RC_OK;
+        if (key_locks_has(&s->locks, hash_bytes(x->argv[at[i]]))) return RC_AGAIN;
+    return n > 0 ? RC_OK : RC_AGAIN;
 }
 
 /* Runs a failed command again, unmuted, to get its error text. That is safe because commands

@@ -118,12 +118,6 @@ void shard_count_call(struct shard_cmd_stats *s, uint64_t ticks, uint64_t ns)
     stat_add(s->latency, ns);
 }
 
-void shard_count_call_only(struct shard *s, const struct cmd_spec *spec)
-{
-    stat_bump(&s->stats.commands, 1);
-    shard_count_call(&s->cmd_stats[spec->id], 0, 0);
-}
-
 /* Records a call's statistics. With `part`, another shard counts the call, and only the time is
  * added here. */
 HOT_INLINE void account(struct shard *sh, const struct request *rq, uint64_t spent,
@@ -214,7 +208,7 @@ void shard_run_part(struct shard *s, const struct request *rq, struct reply *rep
     run_any(s, rq, reply, true);
 }
 
-/* ---- Admitting and running this shard's part of a transaction */
+/* ---- Admitting and running the commands of a transaction */
 
 enum rc shard_may_run(struct shard *s, uint32_t flags, size_t log_bytes_wanted)
 {
@@ -231,52 +225,45 @@ void shard_reply_refused(struct reply *reply, enum rc rc)
         exec__reply_refused(reply, rc);
 }
 
-void shard_refuse(struct shard *s, const struct cmd_spec *spec, enum rc rc, struct reply *reply)
+void shard_run_admitted(struct shard *s, const struct request *rq, struct reply *reply)
 {
-    shard_reply_refused(reply, rc);
-    stat_bump(&s->cmd_stats[spec->id].rejected, 1);
-}
-
-/* The transaction's time may be earlier than this shard's, because readers can pass each other.
- * It may also be later, and then the shard's time advances to it. */
-void shard_run_admitted(struct shard *s, const struct request *rq, int64_t now_ms,
-                        struct reply *reply, bool part)
-{
-    int64_t own_ms = s->run.now_ms;
-    s->commit_lsn = 0;
-    if (!part) stat_bump(&s->stats.commands, 1);
-    reply->errored = false;
-    if (unlikely(s->engines_listen != 0) && rq->spec->spread == SPREAD_EVERY_OK &&
-        engines_refuse(s, rq, reply))
-        return;
     bool outer = s->runs_to_end;
+    s->commit_lsn = 0;
+    stat_bump(&s->stats.commands, 1);
+    reply->errored = false;
     if (rq->spec->flags & CMD_WRITE) {
         s->runs_to_end = true;
-        /* Reserve again, because the grant may have been in an earlier loop iteration. */
         (void)shard__reserve(s, s, log_bytes(rq));
     }
-    s->run.now_ms = now_ms;
-    run_request(s, rq, reply, part);
+    run_request(s, rq, reply, false);
     s->runs_to_end = outer;
-    s->run.now_ms = now_ms > own_ms ? now_ms : own_ms;
 }
 
-bool shard_has_any(struct shard *s, int64_t now_ms, uint8_t db, const struct bytes *keys,
-                   uint32_t count, uint32_t step)
+bool shard_has_key(struct shard *s, const struct db_key *key)
 {
-    struct exec *x = &s->run;
-    int64_t own_ms = x->now_ms;
-    bool found = false;
-    s->commit_lsn = 0;
-    x->now_ms = now_ms;
-    for (uint32_t i = 0; i < count && !found; i += step) {
-        struct db_key key = db_key(db, keys[i]);
-        found = exec__peek_outside(x, &key) != NULL;
-    }
-    if (unlikely(s->waits)) s->commit_lsn = shard_commit_lsn(s);
-    x->now_ms = now_ms > own_ms ? now_ms : own_ms;
-    return found;
+    return exec__peek_outside(&s->run, key) != NULL;
 }
+
+/* ---- Waiting for key locks */
+
+uint64_t shard_await_unlock(struct shard *s, uint32_t waiter)
+{
+    s->locks.waiters |= UINT64_C(1) << waiter;
+    return atomic_load(&s->shared->unlocks);
+}
+
+void shard_unlock_key(struct shard *s, uint64_t hash, enum key_lock_kind kind)
+{
+    key_locks_remove(&s->locks, hash, kind);
+    if (s->locks.waiters == 0) return;
+    atomic_fetch_add(&s->shared->unlocks, 1);
+    for (; s->locks.waiters != 0; s->locks.waiters &= s->locks.waiters - 1) {
+        struct shard *waiter = s->shared->shards[__builtin_ctzll(s->locks.waiters)];
+        if (waiter != NULL) reactor_wake(&waiter->reactor);
+    }
+}
+
+/* ---- The WAL's state, and the start of a loop iteration */
 
 void shard_show_log(struct shard *sh)
 {
@@ -377,7 +364,6 @@ void shard_init(struct shard *s, const struct shard_opts *opts, struct io *io,
     /* `databases` limits only clients. The WAL may hold keys in more. */
     s->ks = keyspace_new(DATABASES_MAX);
     arena_init(&s->scratch);
-    s->stamps = mem_zalloc(MEM_EXEC, sizeof *s->stamps);
     waiters_init(&s->waiters);
     buf_init(&s->served, MEM_REPLY);
     rng_seed_random(&s->rng);
@@ -406,9 +392,7 @@ void shard_fini(struct shard *s)
     shard__evict_fini(s);
     engine__close_all(s);
     shard__serve_fini(s);
-    /* Entries remain only if shutdown was cut short. */
-    if (sched_is_empty(&s->sched)) sched_fini(&s->sched);
-    mem_free(MEM_EXEC, s->stamps, sizeof *s->stamps);
+    key_locks_free(&s->locks);
     watches_free(&s->watches);
     journal_tail_close(&s->tail);
     waiters_free(&s->waiters);

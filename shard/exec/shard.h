@@ -14,7 +14,7 @@
 #include "shard/db/waiters.h"
 #include "shard/db/watch.h"
 #include "shard/exec/exec.h"
-#include "shard/exec/sched.h"
+#include "shard/exec/key_locks.h"
 #include "shard/journal/journal.h"
 #include "shard/journal/track.h"
 #include "shard/rt/inbox.h"
@@ -60,7 +60,23 @@ struct shard_shared {
         uint64_t ns, request_bytes, reply_bytes;
     } notable;
     _Atomic uint64_t script_ms_max; /* The busy-reply-threshold setting; 0 means no limit. */
+    _Atomic uint64_t unlocks;       /* Counts released key locks that somebody waited for. */
 };
+
+/* A wait for the release of key locks. It ends at any release, after which the waiter looks
+ * again. */
+struct unlock_wait {
+    bool on;
+    uint64_t unlocks; /* shard_shared.unlocks when the first of those locks was met. */
+};
+static inline void unlock_wait_add(struct unlock_wait *u, uint64_t unlocks)
+{
+    if (!u->on || unlocks < u->unlocks) *u = (struct unlock_wait){true, unlocks};
+}
+static inline bool unlock_wait_is_over(const struct unlock_wait *u, const struct shard_shared *s)
+{
+    return unlikely(u->on) && atomic_load(&s->unlocks) != u->unlocks;
+}
 
 /* True while no key may be expired or evicted. */
 static inline bool shard_keeps_keys(const struct shard_shared *s)
@@ -143,7 +159,6 @@ struct waiter_part;
 struct script;
 struct serving;
 struct shard_tap;
-struct tx_shard;
 struct shard {
     struct reactor reactor;
     struct io *io;
@@ -181,14 +196,14 @@ struct shard {
     /* The multi-shard transactions in this WAL, and this shard's view of the cut. */
     struct journal_tail tail;
     struct shard_tx tx;
-    struct sched sched;      /* Key locks of the multi-shard transactions in flight here. */
-    struct stamps *stamps;   /* Version stamps of the keys, for optimistic reads. */
-    uint64_t ticks;          /* clock_ticks() at the end of the last command. */
-    struct watches watches;  /* This shard's keys that clients WATCH. */
-    uint32_t engines_listen; /* Number of engines that listen to changes. */
-    struct engines *engines; /* NULL if there are no engines (engine.c). */
-    struct waiters waiters;  /* Keys that blocking commands wait for (block.h). */
-    struct buf served;       /* Scratch buffer for the reply to a blocked client. */
+    struct key_locks locks;
+    uint64_t ticks;                /* clock_ticks() at the end of the last command. */
+    struct watches watches;        /* This shard's keys that clients WATCH. */
+    uint32_t engines_listen;       /* Number of engines that listen to changes. */
+    struct engines *engines;       /* NULL if there are no engines (engine.c). */
+    atomic_bool has_roused_engine; /* Another thread has given an engine work. */
+    struct waiters waiters;        /* Keys that blocking commands wait for (block.h). */
+    struct buf served;             /* Scratch buffer for the reply to a blocked client. */
     /* Called when a blocked client has been unregistered here. `reply` is its reply, in its
      * protocol, and must wait for commit_lsn. The buffer is borrowed. It is NULL if another thread
      * answers the client. */
@@ -196,11 +211,12 @@ struct shard {
     struct shard_serving {
         /* Ready keys that are locked until their waiters can be served (serve.c). */
         struct serving *keys;
-        atomic_bool due; /* One of those keys can be served now. Any thread may set it. */
-        /* Locks on this shard's keys to be released. Any thread may add one. */
-        struct inbox let_go;
+        bool due; /* One of their waiters has left, so the next may be served. */
+        struct unlock_wait claims;
     } serving;
-    struct tx_shard *parts; /* The transaction protocol on top of `sched`. */
+    /* Called when a waiter can be served only while shard `other` is held too. The calling thread
+     * must soon hold both shards and call cross_serve_kept(). */
+    void (*on_kept)(struct shard *c, uint32_t other);
     /* Set while this shard serves waiters as one of several held shards. */
     struct cross *serves_cross;
     /* Runs and unregisters a blocked command that also changes a key on another shard. Both
@@ -320,18 +336,19 @@ static inline bool shard_is_full(const struct shard *s)
 /* Evicts a little before an operation that needs memory. Call it under memory pressure. Returns
  * false if nothing can be evicted, and the operation must be refused. */
 COLD bool shard_make_room(struct shard *s);
-/* Like shard_admit(), for a part of a multi-shard transaction. It returns RC_OK or the reason,
- * where RC_NOMEM means maxmemory; shard_reply_refused() turns that into a reply. Every shard is
- * asked before any part runs, and shard_run_admitted() then does not refuse. */
+/* Like shard_admit(), but returns RC_OK or the reason, where RC_NOMEM means maxmemory.
+ * shard_reply_refused() turns that into a reply. */
 MUST_CHECK enum rc shard_may_run(struct shard *s, uint32_t flags, size_t log_bytes);
 void shard_reply_refused(struct reply *reply, enum rc rc);
-/* Like shard_reply_refused(), and counts a rejected call of that command. */
-void shard_refuse(struct shard *s, const struct cmd_spec *spec, enum rc rc, struct reply *reply);
-void shard_run_admitted(struct shard *s, const struct request *rq, int64_t now_ms,
-                        struct reply *reply, bool part);
-/* True if any of these keys exists at the transaction's time now_ms. Sets commit_lsn. */
-bool shard_has_any(struct shard *s, int64_t now_ms, uint8_t db, const struct bytes *keys,
-                   uint32_t count, uint32_t step);
+/* Like shard_run(), for a command of a transaction that was admitted as a whole. */
+void shard_run_admitted(struct shard *s, const struct request *rq, struct reply *reply);
+/* Releases a key lock, and wakes the threads that wait for one of this shard's locks. */
+void shard_unlock_key(struct shard *s, uint64_t hash, enum key_lock_kind kind);
+/* Has the thread of shard `waiter` woken when s next releases a lock. Returns the number for
+ * unlock_wait_add(). */
+uint64_t shard_await_unlock(struct shard *s, uint32_t waiter);
+/* True if the key exists. It does not count as an access. */
+bool shard_has_key(struct shard *s, const struct db_key *key);
 /* Implements WATCH for keys of this shard (watching.c). A watcher is a number that is never
  * reused. Returns false if memory runs out; the keys before the failing one stay watched. */
 MUST_CHECK bool shard_watch(struct shard *s, uint64_t watcher, uint8_t db, const struct bytes *keys,
@@ -379,8 +396,6 @@ uint64_t shard_newest_lsn(const struct shard *s);
 void shard_count_error(struct shard *s, const uint8_t *wire, size_t len);
 void shard_reset_stats(struct shard *s);
 void shard_count_call(struct shard_cmd_stats *s, uint64_t ticks, uint64_t ns);
-/* Counts a call on this shard although the call ran only on other shards. */
-void shard_count_call_only(struct shard *s, const struct cmd_spec *spec);
 /* Returns a command's latency histogram, or NULL if it was never called. Any thread may call it. */
 static inline const struct stat_histogram *shard_latency(const struct shard_cmd_stats *s)
 {

@@ -62,7 +62,6 @@ static enum watch_verdict check_db(void *ctx, const struct db_key *key, bool exp
 
 void exec_touch_db(struct exec *x, uint8_t db, int32_t with)
 {
-    stamps_note_all(x->shard->stamps);
     if (unlikely(x->shard->engines_listen != 0)) engine__flushed(x, db, with);
     if (unlikely(x->shard->waiters.count != 0)) waiters_ready_db(&x->shard->waiters, db);
     struct watches *ws = &x->shard->watches;

@@ -94,7 +94,7 @@ static bool is_in_use(const struct tier *t, const struct candidate *c)
 {
     const struct shard *s = t->shard;
     return fetch__is_pinned(t, c->hash) || db_walk_holds(s->ks, c->record) ||
-           (!sched_is_empty(&s->sched) && sched_holds(&s->sched, c->hash)) ||
+           (key_locks_any(&s->locks) && key_locks_has(&s->locks, c->hash)) ||
            (t->keeps_up && c->hash == t->last_opened);
 }
 

@@ -13,7 +13,6 @@ from moonlib.pair import DEBUG, Pair, has_reply
 from moonlib.planted import fixture_plant  # noqa: F401 (fixture)
 from moonlib.resp import encode
 from moonlib.server import start_moon
-from moonlib.setups import usually
 from moonlib.slots import key_on
 from moonlib.together import until
 from workload import EVERYTHING
@@ -23,12 +22,6 @@ from workload import EVERYTHING
 OPERATIONS_MAX = int(os.environ.get("MOON_PLANTED_OPERATIONS", "600000"))
 # By mistake: the kinds of operations that would show it, and the numbers of shards.
 MISTAKES = {
-    "skip-lock": ({"tuple", "versions"}, (2, 4)),
-    "run-before-grant": ({"tuple", "rename"}, (2, 4)),
-    "leave-early": ({"tuple", "rename"}, (2, 4)),
-    "collect-unchecked": ({"tuple", "versions"}, (2, 4)),
-    "collect-blind": ({"tuple", "versions"}, (2, 4)),
-    "lock-unstamped": ({"tuple", "versions"}, (2, 4)),
     "lose-part": ({"owned"}, (2, 4)),
     "watch-unchecked": ({"bank", "counter"}, (1, 4)),
 }
@@ -43,9 +36,8 @@ def laps_of(folder, kinds, shards):
     return Campaign(1, folder / "data", places, start_drawn_moon, settings, (0.3, 0.6), ("kill", "stay"))
 
 
-# The others are races that a busy machine seldom runs into; in the usual form sim_sched finds them by fixed seeds.
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("mistake", usually("lose-part", "watch-unchecked", of=MISTAKES))
+@pytest.mark.parametrize("mistake", MISTAKES)
 def test_a_planted_mistake_is_found(plant, tmp_path, monkeypatch, mistake):
     plant(mistake)
     monkeypatch.setattr(campaign, "FAILED_FOLDER", str(tmp_path / "failed"))
@@ -57,7 +49,7 @@ def test_a_planted_mistake_is_found(plant, tmp_path, monkeypatch, mistake):
 
 def test_without_one_nothing_is_found(plant, tmp_path):
     plant(None)
-    laps = laps_of(tmp_path, set().union(*(kinds for kinds, _ in MISTAKES.values())), (1, 2, 4))
+    laps = laps_of(tmp_path, {"tuple", "versions", "rename", "owned", "bank", "counter"}, (1, 2, 4))
     laps.run(1)  # three laps at least
     print(laps.summary())
 
@@ -96,8 +88,7 @@ def test_writes_of_one_pipeline_are_seen_in_order(plant):
 
 
 def overtakes(pair):
-    """Does the second write of a pipeline run while the shard of the first one still sleeps? A GET would wait for its intent,
-    so INFO is asked."""
+    """Does the second write of a pipeline run while the shard of the first one still sleeps? INFO needs no shard, so it can tell."""
     writer, reader = pair.on(1), pair.on(1)
     reader.call("DEL", pair.a, pair.b)
     sleeper = pair.stop(0)
@@ -109,7 +100,7 @@ def overtakes(pair):
     return seen
 
 
-@pytest.mark.parametrize("mistake", [None, "run-before-grant"])
+@pytest.mark.parametrize("mistake", [None, "order-ignored"])
 def test_a_write_waits_for_the_shard_of_the_one_before_it(plant, mistake):
     plant(mistake)
     with start_moon(shards=2, args=[*DEBUG, "--shard-lending", "no"]) as node:

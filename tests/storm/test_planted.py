@@ -15,7 +15,6 @@ STORMS_MAX = 10
 @pytest.mark.parametrize("fault, settings, events, complaint", [
     ("cut-large", {}, NodeWorld.EVENTS, "a part of it was applied"),
     ("stream-blocks", {}, ("checkpoint", "break_links"), "on redis-server"),
-    ("repeat-dropped", {"fsync": "always"}, ("checkpoint",), "no answer to"),
 ])
 def test_a_planted_fault_is_found(plant, tmp_path, fault, settings, events, complaint):
     """The events leave out those that would hide the fault, as a full sync does with a replica that differs."""

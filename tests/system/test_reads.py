@@ -1,5 +1,4 @@
-"""MGET, EXISTS and TOUCH over several shards speak for no key while nothing interferes (node/dispatch/gather.c): they must
-answer as one shard does, see one moment, and keep the order of their connection."""
+"""MGET, EXISTS and TOUCH over several shards must answer as one shard does, see one moment, and keep the order of their connection."""
 import random
 import re
 import signal
@@ -8,21 +7,19 @@ import time
 
 import pytest
 
-from moonlib.pair import NAP
 from moonlib.resp import Client, Disconnected, ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import DRAW_SECONDS, FULL, IOS, alternating, crossing, name_of
 from moonlib.slots import key_on
 from moonlib.together import client_of, together, until, until_at_rest
 from moonlib.watch import used_at_rest
-from test_multishard_corners import ask, fixture_homes  # noqa: F401 (fixture)
 
 SIZES = (0, 1, 300, 5000, 20000, 1 << 20)  # in the answer, in the room that is spare, as a block
 
 
 @pytest.fixture(name="node", params=alternating(2, 4), ids=name_of)
 def fixture_node(request, nodes):
-    """Shards that sleep are woken: else reads would run in place on them."""
+    """Requests for one shard go by message, and so meet the holds of the others."""
     node = nodes.get(*request.param)
     with node.client() as c:
         c.call("CONFIG", "SET", "shard-lending", "no")
@@ -45,17 +42,16 @@ def spread_keys(node, per_shard=1, prefix="k"):
     return [key_on(s, shards, f"{prefix}{i}-") for i in range(per_shard) for s in range(shards)]
 
 
-def counted(node):
+def reads_run(node):
     with node.client() as c:
-        return counted_by(c)
+        found = re.search(rb"cmdstat_mget:calls=(\d+)", c.call("INFO", "commandstats"))
+    return int(found[1]) if found else 0
 
 
-def counted_by(c):
-    """Reads without intents, and those that came again as transactions."""
-    lines = c.call("INFO", "shards").decode().splitlines()
-    rows = [dict(field.split("=") for field in line.split(":", 1)[1].split(",")) for line in lines
-            if line.startswith("shard") and "=" in line]
-    return tuple(sum(int(row[name]) for row in rows) for name in ("optimistic_reads", "optimistic_retries"))
+def after_reads(node, done):
+    """Ends the others of together() when they have read enough."""
+    enough = reads_run(node) + 500
+    return ending(done, lambda: reads_run(node) > enough)
 
 
 def ending(done, enough):
@@ -107,13 +103,11 @@ def test_answers_are_those_of_one_shard(node, one, resp):
         for each in (c, reference):
             fill(each)
             assert each.call("CLIENT", "NO-TOUCH", "ON") == b"OK"
-        before = counted(node)[0]
         rng = random.Random(resp)
         for size in (1, 2, 16, 300):
             commands = drawn_reads(rng, size)
             for command, got, expected in zip(commands, c.pipeline_raw(commands), reference.pipeline_raw(commands)):
                 assert got == expected, (command, got[:200], expected[:200])
-        assert counted(node)[0] - before > 150
 
 
 def test_inline_commands(node, one):
@@ -155,7 +149,6 @@ def test_counters_count_each_once(node):
     with node.client() as c:
         c.call("MSET", *[w for k in keys for w in (k, "v")])
         c.call("CONFIG", "RESETSTAT")
-        before = counted(node)
         for _ in range(10):
             c.pipeline([["MGET", *keys, "missing1", "missing2"]] * 5 + [["EXISTS", *keys]] * 3 + [["TOUCH", *keys]] * 2)
         stats = c.call("INFO", "commandstats").decode()
@@ -164,7 +157,6 @@ def test_counters_count_each_once(node):
         general = c.call("INFO", "stats").decode()
         assert f"keyspace_hits:{100 * len(keys)}\r" in general, general
         assert "keyspace_misses:100\r" in general
-        assert tuple(a - b for a, b in zip(counted(node), before)) == (100, 0)
 
 
 # ---- those that a connection sends one behind the other
@@ -182,12 +174,10 @@ def test_many_in_a_row(node, value_bytes):
     with node.client() as c:
         c.call("MSET", *[w for k, v in value_of.items() for w in (k, v)])
         c.call("SADD", keys[-1], "not a string")
-        before = counted(node)[0]
         for count in (2, 16, 33, 400):
             commands = drawn_mgets(rng, keys, count)
             for command, reply in zip(commands, c.pipeline(commands)):
                 assert reply == [value_of.get(k) for k in command[1:]]
-        assert counted(node)[0] - before > 200
 
 
 def test_what_stands_between_them(node):
@@ -213,9 +203,8 @@ def test_what_stands_between_them(node):
             c.read_raw()
 
 
-def test_each_comes_again_alone(node):
-    """Of a pipeline some meet a writer; what they see is whole and in order, what the others see is what is there. Those of
-    one shard have nobody to meet, but come along."""
+def test_a_pipeline_of_reads_beside_a_writer(node):
+    """Of a pipeline some meet a writer; what they see is whole and in order, what the others see is what is there."""
     shards = shards_of(node)
     pair, quiet = spread_keys(node, 1, "met"), spread_keys(node, 2, "unmet")
     one = [key_on(shards - 1, shards, "one1-"), key_on(shards - 1, shards, "one2-")]
@@ -245,10 +234,7 @@ def test_each_comes_again_alone(node):
                     assert int(reply[0]) >= seen, (reply, seen)
                     seen = int(reply[0])
 
-    before = counted(node)
-    together(client_of(node, write), *[client_of(node, read)] * 2, ending(done, lambda: counted(node)[1] > before[1]))
-    reads, again = (a - b for a, b in zip(counted(node), before))
-    assert 0 < again < reads, (reads, again)
+    together(client_of(node, write), *[client_of(node, read)] * 2, after_reads(node, done))
 
 
 # ---- the order of a connection
@@ -308,46 +294,8 @@ def test_long_pipelines_beside_writers(node):
                     assert reply == right, (command, reply, right)
         return run
 
-    before = counted(node)
     together(client_of(node, write), *[client_of(node, read(n)) for n in range(3)],
-             ending(done, lambda: (now := counted(node))[0] > before[0] + 100 and now[1] > before[1]))
-    reads, again = (a - b for a, b in zip(counted(node), before))
-    assert reads > 100 and 0 < again < reads
-
-
-def test_one_that_comes_again_brings_none_of_those_behind_it(pair):
-    """The other shard stands still: its part of a MSET, and of the reads, come all at once; this one's is still to run."""
-    writer, reader = pair.on(0), pair.on(0)
-    writer.call("CONFIG", "SET", "shard-lending", "no")
-    writer.call("MSET", pair.a, "old", pair.b, "old", pair.a2, "quiet", pair.b2, "quiet")
-    before = counted_by(writer)  # by a connection of the pair: another would be dealt to the shard of the next
-    pair.stop(1)
-    ask(writer, "MSET", pair.a, "new", pair.b, "new")
-    replies = reader.pipeline([["MGET", pair.a, pair.b], *[["MGET", pair.b2, pair.a2]] * 5, ["SET", pair.a2, "later"]])
-    assert replies == [[b"new"] * 2, *[[b"quiet"] * 2] * 5, b"OK"]
-    assert writer.read_raw() == b"+OK\r\n"
-    reads, again = (a - b for a, b in zip(counted_by(writer), before))
-    assert reads == 6 and again <= 1  # none if the write's part here came before the answers
-
-
-def test_of_reads_that_go_together_only_that_of_a_key_that_is_spoken_for_comes_again(homes):
-    """A transaction has spoken for it on shard 1, and waits for shard 0."""
-    a, b, quiet, c = (key_on(shard, 4, prefix) for shard, prefix in ((0, "a"), (1, "b"), (1, "quiet"), (2, "c")))
-    for _ in range(20):  # on a busy machine the reads may come after the nap
-        homes[2].call("MSET", a, "old", b, "old", quiet, "quiet", c, "own")
-        before = counted_by(homes[3])
-        ask(homes[0], "DEBUG", "SLEEP", NAP)
-        ask(homes[1], "MSET", a, "new", b, "new")
-        reads = [["MGET", quiet, c]] * 4 + [["MGET", b, c]] + [["MGET", c, quiet]] * 11
-        replies = homes[2].pipeline(reads)
-        met = replies.pop(4)
-        assert met in ([b"old", b"own"], [b"new", b"own"]) and replies == [[b"quiet", b"own"]] * 4 + [[b"own", b"quiet"]] * 11
-        assert [homes[shard].read_raw() for shard in (0, 1)] == [b"+OK\r\n"] * 2
-        count, again = (n - m for n, m in zip(counted_by(homes[3]), before))
-        assert count == 16 and again <= 1
-        if again:
-            break
-    assert (again, met) == (1, [b"new", b"own"])
+             after_reads(node, done))
 
 
 def test_a_read_behind_requests_that_were_given_back_is_answered(node):
@@ -368,23 +316,17 @@ def test_a_read_behind_requests_that_were_given_back_is_answered(node):
 
 # ---- one moment
 
-def test_pairs_are_never_torn_and_it_shows_that_reads_came_again(node):
-    keys, quiet = spread_keys(node, 1, "pair"), spread_keys(node, 1, "quiet")
+def test_pairs_are_never_torn(node):
+    keys = spread_keys(node, 1, "pair")
     with node.client() as c:
-        c.call("MSET", *[w for k in keys + quiet for w in (k, "0")])
-        begin = counted(node)
-        for _ in range(50):
-            assert c.pipeline([["MGET", *quiet]] * 10) == [[b"0"] * len(quiet)] * 10
-        alone = counted(node)
-        assert (alone[0] - begin[0], alone[1] - begin[1]) == (500, 0)
-    done, written, read_ = threading.Event(), [], []
+        c.call("MSET", *[w for k in keys for w in (k, "0")])
+    done = threading.Event()
 
     def write(number):
         def run(c):
             i = 0
             while not done.is_set():
                 i += 1
-                written.append(number)
                 order = random.sample(keys, len(keys))
                 c.pipeline([["MSET", *[w for k in order for w in (k, f"{number}-{i}")]]] * random.choice((1, 4)))
         return run
@@ -393,10 +335,8 @@ def test_pairs_are_never_torn_and_it_shows_that_reads_came_again(node):
         while not done.is_set():
             for values in c.pipeline([["MGET", *random.sample(keys, len(keys))]] * random.choice((1, 1, 4, 16))):
                 assert len(set(values)) == 1, values
-                read_.append(1)
 
-    together(*[client_of(node, write(n)) for n in range(3)], *[client_of(node, read)] * 3, ending(done, lambda: counted(node)[1] > alone[1]))
-    assert counted(node)[1] > alone[1], (counted(node), alone, len(written), len(read_))
+    together(*[client_of(node, write(n)) for n in range(3)], *[client_of(node, read)] * 3, after_reads(node, done))
 
 
 def test_keys_that_expire_together_are_seen_together(node):
@@ -419,18 +359,16 @@ def test_keys_that_expire_together_are_seen_together(node):
 
 
 def test_what_expired_before_is_merely_absent(node):
-    """Whether the read removes it or not: it needs no second look."""
+    """Whether the read removes it or not."""
     keys = spread_keys(node, 2, "late")
     conns = [node.client() for _ in range(shards_of(node))]  # on all shards
     conns[0].call("DEBUG", "SET-ACTIVE-EXPIRE", "0")
     try:
-        before = counted(node)
         for c in conns:
             for _ in range(5):
                 c.pipeline([["SET", k, "v", "PX", 1] for k in keys[::2]] + [["SET", k, "v"] for k in keys[1::2]])
                 time.sleep(0.004)
                 assert c.pipeline([["MGET", *keys], ["EXISTS", *keys]]) == [[None, b"v"] * (len(keys) // 2), len(keys) // 2]
-        assert tuple(a - b for a, b in zip(counted(node), before)) == (10 * len(conns), 0)
     finally:
         conns[0].call("DEBUG", "SET-ACTIVE-EXPIRE", "1")
 

@@ -188,7 +188,7 @@ static bool run(struct replay *p, const struct resp_request *r)
     struct reply reply = {.out = &p->said, .proto = 2};
     p->said.len = 0;
     cross->home_ms = cross->others_ms = cross->home->run.now_ms = import_time_of(&rq);
-    multi_run_spread(cross, &rq, &reply);
+    dispatch_run_held(cross, &rq, &reply);
     if (!reply.errored) return true;
     return rdb_fail_at(&p->file->in, p->at, RC_CORRUPT, "%.*s is refused: %.*s",
                        (int)r->argv[0].len, (const char *)r->argv[0].data,
@@ -260,7 +260,7 @@ static void run_definition(struct worker *w, const struct bytes *argv, uint32_t 
                          .argv = argv,
                          .argc = argc,
                          .wire_bytes = (uint32_t)bytes + 16 * argc};
-    if (spec_fits_arity(rq.spec, argc)) multi_run_spread(&w->cross, &rq, &reply);
+    if (spec_fits_arity(rq.spec, argc)) dispatch_run_held(&w->cross, &rq, &reply);
     if (said.len == 0 || reply.errored)
         log_warning("import", "%s{name} %.*s{object} of Redis is NOT taken over: %.*s{reason}",
                     name, (int)argv[1].len, (const char *)argv[1].data,

@@ -388,7 +388,7 @@ static bool may_apply(struct flow_worker *fw)
         flow__replica_fail("this node's WAL cannot be written");
         return false;
     }
-    bool may = sched_is_empty(&s->sched) && !db_is_behind(s->ks) &&
+    bool may = !key_locks_any(&s->locks) && !db_is_behind(s->ks) &&
                (s->journal == NULL || !journal_behind(s->journal)) &&
                (flow_replica.stage == REPLICA_DRAINS ||
                 !ask_holds_replay(flows.orders.mode != TOPO_ASYNC));

@@ -91,8 +91,7 @@ void flow__hold_request(struct conn *c)
 {
     assert(worker_is_self(c->worker));
     struct flow_client *fc = flow__client(c);
-    c->flags |= CONN_WAIT_PAUSE;
-    c->skip_batch = c->worker->batch_id;
+    conn_postpone(c, WAIT_PAUSE);
     fc->held = true;
     begin_wait(fc);
 }
@@ -260,7 +259,7 @@ static void look_at(struct flow_client *fc, uint64_t now_ms)
         give_up(c);
         return;
     }
-    if (held) conn_unblock(c, CONN_WAIT_PAUSE);
+    if (held) conn_resume(c, WAIT_PAUSE);
 }
 
 void flow__clients_iteration(struct worker *w)

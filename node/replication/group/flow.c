@@ -256,11 +256,11 @@ bool flow_is_committed(const uint64_t *ends)
     return true;
 }
 
-static void when_alone(struct worker *w, bool alone)
+static void pause_shards(struct worker *w)
 {
     assert(pause_asked);
     pause_asked = false;
-    if (!alone || node.stopping || !barrier_begin(w)) return;
+    if (node.stopping || !barrier_begin(w)) return;
     pause_wanted = false;
     while_paused(w);
     barrier_end();
@@ -320,7 +320,7 @@ static void iteration_end(struct worker *w)
     if (fw->stopped || (flow_alone[w->index] && !woken && flows.started)) return;
     if (w->index == 0 && pause_wanted && !pause_asked && !node_loading() && !node.stopping) {
         pause_asked = true;
-        multishard_when_alone(w, when_alone);
+        worker_later(w, pause_shards);
     }
     if (w->stage != WORKER_RUNS && fw->stop_ms == 0) fw->stop_ms = flow__now_ms(fw) + STOP_WAIT_MS;
     if (woken) take_arrivals(fw);
@@ -329,7 +329,7 @@ static void iteration_end(struct worker *w)
     if (woken || fw->moved) flow__want_output(fw);
     if (fw->moved) flow__log_position(fw);
     flow__clients_iteration(w);
-    bool busy = w->outstanding > handover_exempt[w->index] || w->txn.open > 0 || w->txn.waits > 0;
+    bool busy = w->outstanding > handover_exempt[w->index];
     if (fw->obeyed != flows.orders.serial && !(busy && flows.orders.service == GROUP_HOLD))
         fw->obeyed = flows.orders.serial;
     if (flow_alone[w->index] || timer_armed(&fw->tick)) return;

@@ -62,7 +62,7 @@ static bool wait_for_reads(void)
     assert(flow_replica.stage == REPLICA_PLANNED);
     bool under_way = false;
     for (uint32_t i = 0; i < node.shards; i++)
-        under_way |= node.workers[i]->outstanding > 0 || node.workers[i]->txn.waits > 0;
+        under_way |= node.workers[i]->outstanding > 0;
     if (!under_way || !flow__copy_is_due() || ++session.read_pauses > READ_PAUSES_MAX) return false;
     flow__ask_pause();
     return true;

@@ -15,6 +15,8 @@
 #include "shard/exec/replay.h"
 #include "shard/journal/record.h"
 
+#define REPLY_KEEP_BYTES (64u << 10)
+
 #define WARN_EVERY_MS 5000u
 
 static _Atomic uint64_t refusals;
@@ -114,7 +116,7 @@ static void run_on_all(struct worker *w, const struct request *rq, int64_t now_m
     bool alone = !all->in_tx;
     set_time(all, now_ms);
     if (alone) cross_tx_begin(all, node_txid(w));
-    multi_run_spread(all, rq, reply);
+    dispatch_run_held(all, rq, reply);
     if (alone) cross_tx_end(all);
     set_time(all, own_ms);
 }
@@ -141,7 +143,7 @@ enum rc apply_request(struct worker *w, const struct request *rq, int64_t now_ms
     static struct buf said = {.tag = MEM_NODE};
     struct reply reply = {.out = &said, .proto = 2};
     said.len = 0;
-    buf_shrink(&said, JOINED_KEEP_BYTES);
+    buf_shrink(&said, REPLY_KEEP_BYTES);
     if (unlikely(rq->spec == NULL || !changes_data(rq->spec))) {
         if (rq->spec != NULL && channel_run_in_script(&w->shard, rq, &reply)) return RC_OK;
         return refuse(w, RC_INVALID, rq->argv[0], BYTES_LIT("Moon has no such write command"));

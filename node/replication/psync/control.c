@@ -19,8 +19,6 @@
 
 #define AGAIN_MS 5u
 
-static bool waits_for_transactions;
-
 static void on_timer(struct timer *t)
 {
     (void)t;
@@ -94,16 +92,6 @@ static void work_on_all(struct worker *w)
     if (result == JOB_LATER || failover_runs()) step_after(w, AGAIN_MS);
 }
 
-static void when_alone(struct worker *w, bool alone)
-{
-    assert(waits_for_transactions);
-    waits_for_transactions = false;
-    if (alone && !atomic_load(&node.stopping) && cross_take_all(w))
-        work_on_all(w);
-    else
-        step_after(w, AGAIN_MS);
-}
-
 void control_step(struct worker *w)
 {
     assert(worker_is_self(w) && w->index == 0);
@@ -111,15 +99,7 @@ void control_step(struct worker *w)
     if (!snapshot_begin(w)) step_after(w, AGAIN_MS);
     bool wanted =
         follow_has_job() || failover_runs() || staging_needs_sweep() || is_backlog_unused();
-    if (!wanted || waits_for_transactions || !cross_take_all(w)) return;
-    for (uint32_t i = 0; i < node.shards; i++)
-        waits_for_transactions |= !sched_is_empty(&w->cross.shard[i]->sched);
-    if (!waits_for_transactions) {
-        work_on_all(w);
-        return;
-    }
-    cross_leave_all(w);
-    multishard_when_alone(w, when_alone);
+    if (wanted && cross_take_all(w)) work_on_all(w);
 }
 
 void control_cron(void)

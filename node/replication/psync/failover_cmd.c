@@ -87,7 +87,7 @@ static bool are_shards_idle(void)
     assert(workers_are_paused());
     for (uint32_t i = 0; i < node.shards; i++) {
         const struct worker *w = node.workers[i];
-        if (w->outstanding > 0 || w->returned > 0 || w->txn.open > 0) return false;
+        if (w->outstanding > 0 || w->returned > 0) return false;
     }
     return true;
 }

@@ -1,6 +1,5 @@
 /* node/replication/psync/feed.c: collects translated effects in a buffer per worker, and orders
- * them in the backlog (see feed.h). The parts of a cross-shard transaction are held back until
- * they can be added as one MULTI … EXEC. */
+ * them in the backlog (see feed.h). */
 #include "node/replication/psync/feed.h"
 
 #include "node/config/config.h"
@@ -16,7 +15,6 @@
 #define SELECT_0 BYTES_LIT("*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n")
 #define GETACK BYTES_LIT("*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n")
 #define KEEP_BYTES (1u << 20)
-#define UNSETTLED (UINT64_C(1) << 63)
 
 static struct shard_tap taps[SHARDS_MAX];
 
@@ -29,20 +27,9 @@ static _Thread_local struct collector {
     /* Set between the two calls of on_value() for a stream or an engine value. */
     bool in_stream, in_engine;
     size_t group_at; /* Offset in `out` of the open MULTI. */
-    /* The shard's memory pressure before the current transaction part. */
-    enum shard_pressure pressure;
 } mine = {.out = {.tag = MEM_JOURNAL}};
 
-/* An incomplete cross-shard transaction, and the commands held back after it. */
-struct held {
-    struct held *next;
-    const struct tx *tx;
-    uint32_t parts_left;
-    struct buf parts, behind;
-};
 static struct { /* Guarded by the backlog lock. */
-    struct held *first, *last;
-    uint64_t begun, released; /* Counts of transactions queued and added to the backlog. */
     /* The offset after the last write, and the offset that the last GETACK covers. */
     uint64_t written, asked;
 } order;
@@ -71,82 +58,11 @@ static void feed__flush(void)
     struct bytes whole = bytes_view(mine.out.data, mine.depth == 0 ? mine.out.len : mine.group_at);
     if (whole.len == 0) return;
     backlog_lock();
-    if (order.first != NULL)
-        buf_add_bytes(&order.last->behind, whole);
-    else
-        add_writes(whole);
+    add_writes(whole);
     backlog_unlock();
     buf_consume(&mine.out, whole.len);
     buf_shrink(&mine.out, KEEP_BYTES);
     mine.group_at = 0;
-}
-
-static struct held *place_of(const struct tx *tx)
-{
-    assert(backlog_is_locked());
-    struct held **link = &order.first;
-    while (*link != NULL && ((*link)->tx != tx || (*link)->parts_left == 0))
-        link = &(*link)->next;
-    if (*link != NULL) return *link;
-    struct held *h = mem_alloc(MEM_JOURNAL, sizeof *h);
-    *h = (struct held){.tx = tx, .parts_left = tx->count};
-    buf_init(&h->parts, MEM_JOURNAL);
-    buf_init(&h->behind, MEM_JOURNAL);
-    order.begun++;
-    order.last = *link = h;
-    return h;
-}
-
-static void release_whole(void)
-{
-    while (order.first != NULL && order.first->parts_left == 0) {
-        struct held *h = order.first;
-        if (h->parts.len > 0) {
-            add_writes(MULTI);
-            add_writes(buf_bytes(&h->parts));
-            add_writes(EXEC);
-        }
-        add_writes(buf_bytes(&h->behind));
-        order.first = h->next;
-        assert(order.released < order.begun);
-        order.released++;
-        buf_free(&h->parts);
-        buf_free(&h->behind);
-        mem_free(MEM_JOURNAL, h, sizeof *h);
-    }
-}
-
-/* This and feed_part_end() enclose each shard's part of a transaction that runs on several
- * threads. Every shard flushed its effects when it granted the key locks, so the whole
- * transaction can take its place in the stream when its first part ends. */
-static void feed_part_begin(struct shard *s)
-{
-    assert(mine.depth == 0);
-    assert(dispatch_feed != NULL && worker_is_held(node.workers[s->index]));
-    feed__flush();
-    mine.depth++;
-    mine.group_at = 0;
-    /* Turn eviction off. The part may appear in the stream earlier than it ran, so it must not
-     * delete keys that it has not locked. */
-    mine.pressure = s->pressure;
-    if (s->pressure == PRESSURE_EVICTS) s->pressure = PRESSURE_NONE;
-}
-
-static void feed_part_end(struct shard *s, const struct tx *tx)
-{
-    assert(mine.depth == 1 && mine.group_at == 0);
-    s->pressure = mine.pressure;
-    mine.depth--;
-    select_db(0);
-    backlog_lock();
-    struct held *h = place_of(tx);
-    buf_add_bytes(&h->parts, buf_bytes(&mine.out));
-    assert(h->parts_left > 0 && h->parts_left <= tx->count);
-    h->parts_left--;
-    release_whole();
-    backlog_unlock();
-    mine.out.len = 0;
-    role_acknowledged(); /* A WAIT mark may be resolvable now. */
 }
 
 /* ---- Collecting the effects of the shards. */
@@ -278,40 +194,25 @@ void feed_take_over(void)
     backlog_unlock();
 }
 
-void feed_settle(struct role_mark *mark)
-{
-    if (mark->ticket < UNSETTLED) return;
-    backlog_lock();
-    assert(mark->ticket - UNSETTLED <= order.begun);
-    if (order.released >= mark->ticket - UNSETTLED) {
-        mark->ticket = order.written;
-        if (order.asked < order.written && backlog.replicas != NULL && !role_is_replica()) {
-            order.asked = order.written;
-            backlog_add(GETACK);
-        }
-    }
-    backlog_unlock();
-}
-
 void feed_mark(struct role_mark *mark)
 {
     mark->ticket = 0;
     if (dispatch_feed == NULL) return;
     feed__flush();
     backlog_lock();
-    mark->ticket = UNSETTLED + order.begun;
+    mark->ticket = order.written;
+    if (order.asked < order.written && backlog.replicas != NULL && !role_is_replica()) {
+        order.asked = order.written;
+        backlog_add(GETACK);
+    }
     backlog_unlock();
-    feed_settle(mark);
 }
 
 void feed_switch(bool on)
 {
-    static const struct effect_feed feed = {.flush = feed__flush,
-                                            .part_begin = feed_part_begin,
-                                            .part_end = feed_part_end,
-                                            .publish = feed_publish};
+    static const struct effect_feed feed = {.flush = feed__flush, .publish = feed_publish};
     if ((dispatch_feed != NULL) == on) return;
-    assert(workers_are_paused() && mine.depth == 0 && order.first == NULL);
+    assert(workers_are_paused() && mine.depth == 0);
     dispatch_flush_feed();
     dispatch_feed = on ? &feed : NULL;
     for (uint32_t i = 0; i < node.shards; i++) {

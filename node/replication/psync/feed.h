@@ -26,9 +26,7 @@ void feed_ping(void);
 void feed_take_over(void);
 
 /* feed_mark() sets mark->ticket to the offset after all writes so far, and asks the replicas to
- * acknowledge it. While a transaction is incomplete that offset is not known; the ticket is then
- * higher than any offset until feed_settle() resolves it. */
+ * acknowledge it. */
 void feed_mark(struct role_mark *mark);
-void feed_settle(struct role_mark *mark);
 
 #endif

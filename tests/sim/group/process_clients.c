@@ -129,9 +129,9 @@ void conn__dirty(struct conn *c)
     dirty[c->worker->index] |= 1u << c->index;
 }
 
-void conn_unblock(struct conn *c, uint32_t flag)
+void conn_resume(struct conn *c, uint32_t reasons)
 {
-    c->flags &= ~flag;
+    c->waits &= ~reasons;
     schedule(&clients[c->index], c->worker->index);
 }
 
@@ -199,7 +199,7 @@ static void admit(struct worker *w, struct client *c)
     op->tenure = flows.orders.history;
     if (is_paired(op->key) && !op->on_replica) spec.spread = SPREAD_SCRIPT;
     if (!flow_admits(w, &c->conn, &(struct request){.spec = &spec, .key = keys[op->key]})) {
-        if (!(c->conn.flags & CONN_WAIT_PAUSE)) c->stage = REQUEST_NONE;
+        if (!(c->conn.waits & WAIT_PAUSE)) c->stage = REQUEST_NONE;
         return;
     }
     c->stage = REQUEST_ADMITTED;

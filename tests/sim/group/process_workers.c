@@ -26,7 +26,7 @@ static struct thread {
 } threads[WORLD_SHARDS_MAX];
 static struct worker *self;
 static uint64_t step_ms, within_step_ns;
-static multishard_alone *pause_work;
+static part_step *pause_work;
 static const struct saving *saving_due;
 static bool saves;
 static struct inbox posts;
@@ -68,7 +68,7 @@ struct worker *worker_self(void)
 /* Only one worker runs at a time, so the others are paused already. */
 bool barrier_begin(struct worker *w)
 {
-    w->hold.paused = shards_all() & ~shard_bit(w->index);
+    w->hold.shards = shards_all() & ~shard_bit(w->index);
     return w->hold.on = true;
 }
 
@@ -77,7 +77,7 @@ void barrier_end(void)
     self->hold = (struct hold){.on = false};
 }
 
-void multishard_when_alone(struct worker *w, multishard_alone *work)
+void worker_later(struct worker *w, part_step *work)
 {
     pause_work = work;
     workers_wake(w->index);
@@ -174,7 +174,7 @@ void workers_write_log(struct shard *s)
 /* The other workers are between two turns, which is where a real barrier stops them. */
 static void run_barriers(struct worker *w)
 {
-    multishard_alone *work = pause_work;
+    part_step *work = pause_work;
     const struct saving *saving = saving_due;
     bool was_loading =
         flows.loading && !(flow_replica.stage >= REPLICA_STREAMS && flow__apply_loaded());
@@ -182,7 +182,7 @@ static void run_barriers(struct worker *w)
         if (this_node->world->now_ms < this_node->shard_paused_ms[i]) return;
     pause_work = NULL;
     saving_due = NULL;
-    if (work != NULL) work(w, true);
+    if (work != NULL) work(w);
     promoted_while_loading = flows.leads && (promoted_while_loading || was_loading);
     if (saving == NULL || !barrier_begin(w)) return;
     enum rc rc = saving->begin(w);

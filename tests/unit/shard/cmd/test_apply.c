@@ -85,7 +85,7 @@ static void test_refusals(void **state)
     fixture_free(f);
 }
 
-/* A transaction has spoken for the key; and WATCH sees the change. */
+/* The key is locked; and WATCH sees the change. */
 static void test_waits_and_tells(void **state)
 {
     (void)state;
@@ -93,12 +93,10 @@ static void test_waits_and_tells(void **state)
     const struct bytes args[] = {BYTES_LIT("k"), BYTES_LIT("v")};
     const struct journal_record u = record_of(OP_SET, args, 2);
     uint64_t hash = hash_bytes(args[0]);
-    struct sched_entry e;
-    sched_init(&f->shard.sched);
-    assert_int_equal(sched_arrive(&f->shard.sched, &e, 1, SCHED_READ, &hash, 1, 0), SCHED_GRANTED);
+    key_locks_add(&f->shard.locks, hash, LOCK_CLAIM);
     assert_true(shard_watch(&f->shard, 1, 0, args, 1));
     assert_int_equal(apply(f, &u), RC_AGAIN);
-    sched_leave(&f->shard.sched, &e);
+    shard_unlock_key(&f->shard, hash, LOCK_CLAIM);
     assert_int_equal(apply(f, &u), RC_OK);
     assert_true(shard_unwatch_changed(&f->shard, 1, f->now_ms));
     expect(f, "$1\r\nv\r\n", "GET", "k");

@@ -8,7 +8,6 @@
 
 #include <cmocka.h>
 
-#include "shard/exec/multishard.h"
 #include "tests/lib/cmd_fixture.h"
 
 #define ARGS_MAX 8
@@ -229,37 +228,22 @@ static void test_a_log_without_room_puts_it_off(void **state)
     fixture_free(f);
 }
 
-/* ---- beside transactions over several shards, which have spoken for keys */
+/* ---- Waiters whose keys are claimed */
 
-static void on_serve(void *ctx, struct sched_entry *e)
+static void claim(struct fixture *f, const char *key)
 {
-    assert_ptr_equal(shard_kept(e), ctx);
-}
-static const struct tx_ops ops = {.serve = on_serve};
-
-struct held { /* a transaction that was granted on all shards, and has not run */
-    struct tx_shard shard;
-    struct tx tx;
-    struct tx_part part;
-    uint64_t hash;
-};
-
-static void hold(struct fixture *f, struct held *h, uint64_t ticket, const char *key)
-{
-    tx_shard_init(&h->shard, 0, &f->shard.sched, &ops, &f->shard);
-    f->shard.parts = &h->shard;
-    h->hash = hash_bytes(bytes_of(key));
-    memset(&h->tx, 0, sizeof h->tx);
-    h->part = (struct tx_part){.tx = &h->tx};
-    assert_int_equal(
-        sched_arrive(&f->shard.sched, &h->part.entry, ticket, SCHED_WRITE, &h->hash, 1, 0),
-        SCHED_GRANTED);
+    key_locks_add(&f->shard.locks, hash_bytes(bytes_of(key)), LOCK_CLAIM);
 }
 
-static void let_go(struct fixture *f, struct held *h)
+static void unclaim(struct fixture *f, const char *key)
 {
-    tx_served(&h->shard, &h->part.entry); /* leaves, as any other entry would */
-    tx_settle(&h->shard);
+    shard_unlock_key(&f->shard, hash_bytes(bytes_of(key)), LOCK_CLAIM);
+}
+
+static void let_go(struct fixture *f, const char *key)
+{
+    assert_false(shard_serves_later(&f->shard));
+    unclaim(f, key);
     assert_true(shard_serves_later(&f->shard));
     shard_serve_kept(&f->shard);
     shard_end_iteration(&f->shard);
@@ -268,8 +252,7 @@ static void let_go(struct fixture *f, struct held *h)
 
 static bool must_wait(struct fixture *f, const char *key)
 {
-    uint64_t hash = hash_bytes(bytes_of(key));
-    return sched_must_wait(&f->shard.sched, SCHED_READ, &hash, 1, 0);
+    return key_locks_has(&f->shard.locks, hash_bytes(bytes_of(key)));
 }
 
 static void test_put_off_it_waits_behind_whoever_came_meanwhile(void **state)
@@ -277,19 +260,18 @@ static void test_put_off_it_waits_behind_whoever_came_meanwhile(void **state)
     (void)state;
     struct fixture *f = start();
     struct client a;
-    struct held tx;
     assert_true(block(f, &a, "BLPOP", "k", "0"));
     expect(f, ":2\r\n", "RPUSH", "k", "x", "y");
     f->shared.refusing = 1;
     serve(f);
     assert_false(must_wait(f, "k")); /* it may be long: others may read */
-    hold(f, &tx, 7, "k");
+    claim(f, "k");
     f->shared.refusing = 0;
     serve(f);
-    expect(f, ":2\r\n", "LLEN", "k"); /* not served while the key is spoken for */
-    let_go(f, &tx);
+    expect(f, ":2\r\n", "LLEN", "k"); /* not served while the key is claimed */
+    let_go(f, "k");
     expect_got(&a, "*2\r\n$1\r\nk\r\n$1\r\nx\r\n");
-    assert_true(sched_is_empty(&f->shard.sched));
+    assert_false(key_locks_any(&f->shard.locks));
     fixture_free(f);
 }
 
@@ -298,19 +280,18 @@ static void test_a_move_waits_for_its_target_and_keeps_its_source(void **state)
     (void)state;
     struct fixture *f = start();
     struct client a, b, c;
-    struct held tx;
     assert_true(block(f, &a, "BLMOVE", "k", "j", "LEFT", "RIGHT", "0"));
     assert_true(block(f, &b, "BLMOVE", "k", "i", "LEFT", "RIGHT", "0"));
     assert_true(block(f, &c, "BLPOP", "k", "0"));
-    hold(f, &tx, 7, "j");
+    claim(f, "j");
     expect(f, ":3\r\n", "RPUSH", "k", "1", "2", "3");
     serve(f);
     expect(f, ":3\r\n", "LLEN", "k");
-    let_go(f, &tx);
+    let_go(f, "j");
     expect_got(&a, "$1\r\n1\r\n");
     expect_got(&b, "$1\r\n2\r\n");
     expect_got(&c, "*2\r\n$1\r\nk\r\n$1\r\n3\r\n");
-    assert_true(sched_is_empty(&f->shard.sched));
+    assert_false(key_locks_any(&f->shard.locks));
     assert_int_equal(f->shard.waiters.keys, 0);
     fixture_free(f);
 }
@@ -320,10 +301,9 @@ static void test_who_gives_up_while_it_is_his_turn_lets_the_next_one_have_it(voi
     (void)state;
     struct fixture *f = start();
     struct client a, b;
-    struct held tx;
     assert_true(block(f, &a, "BLMOVE", "k", "j", "LEFT", "RIGHT", "0"));
     assert_true(block(f, &b, "BLPOP", "k", "0"));
-    hold(f, &tx, 7, "j");
+    claim(f, "j");
     expect(f, ":2\r\n", "RPUSH", "k", "1", "2");
     serve(f);
     assert_true(must_wait(f, "j"));
@@ -335,9 +315,17 @@ static void test_who_gives_up_while_it_is_his_turn_lets_the_next_one_have_it(voi
     expect_got(&a, "");
     expect_got(&b, "*2\r\n$1\r\nk\r\n$1\r\n1\r\n");
     assert_false(shard_serves_later(&f->shard));
-    tx_served(&tx.shard, &tx.part.entry);
-    assert_true(sched_is_empty(&f->shard.sched));
+    unclaim(f, "j");
+    assert_false(key_locks_any(&f->shard.locks));
     fixture_free(f);
+}
+
+static uint32_t kept_for;
+
+static void on_kept(struct shard *s, uint32_t other)
+{
+    (void)s;
+    kept_for = other;
 }
 
 static void test_a_move_apart_keeps_its_source_at_once(void **state)
@@ -345,8 +333,7 @@ static void test_a_move_apart_keeps_its_source_at_once(void **state)
     (void)state;
     struct fixture *f = start();
     struct client a;
-    struct held other;
-    hold(f, &other, 7, "nothing");
+    f->shard.on_kept = on_kept;
     f->shard.count = 2; /* of whose slots "j" is not ours */
     const char *there = slot_shard(slot_of_key(bytes_of("j")), 2) == 1 ? "j" : "i";
     assert_int_equal(slot_shard(slot_of_key(bytes_of(there)), 2), 1);
@@ -354,15 +341,13 @@ static void test_a_move_apart_keeps_its_source_at_once(void **state)
     expect(f, ":1\r\n", "RPUSH", "k", "x");
     serve(f);
     assert_true(must_wait(f, "k"));
-    assert_true(shard_serves_later(&f->shard));
-    assert_true(shard_serves_apart(&f->shard));
+    assert_int_equal(kept_for, 1);
     assert_true(waiter_take(&a.waiter)); /* its time is over */
     shard_serve_kept(&f->shard);
     shard_end_iteration(&f->shard);
     assert_true(a.dropped);
     assert_false(must_wait(f, "k"));
     expect_got(&a, "");
-    tx_served(&other.shard, &other.part.entry);
     f->shard.count = 1;
     fixture_free(f);
 }

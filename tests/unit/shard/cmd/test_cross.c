@@ -438,8 +438,8 @@ static void test_watchers_hear_of_it_on_their_shards(void **state)
 
 /* ---- time */
 
-/* A shard that stood goes on with a pass that began before: what was seen there is not earlier. The key is spoken for by a
- * transaction that has not begun, else it would be gone. */
+/* A shard that stood goes on with a pass that began before: what was seen there is not earlier. The key is locked, or
+ * else it would be gone. */
 static void test_no_shard_goes_back_in_time(void **state)
 {
     (void)state;
@@ -448,20 +448,18 @@ static void test_no_shard_goes_back_in_time(void **state)
             const char *const keys[] = {"t1", "s1", "n"};
             struct bytes key = bytes_of(keys[i]);
             uint64_t hash = hash_bytes(key);
-            struct sched_entry e;
             struct node n;
             start(&n, SHARDS);
             struct fixture *f = n.shard[slot_shard(slot_of_key(key), SHARDS)];
             over(&n, "+OK\r\n", "SET", keys[i], "v", "PX", "100");
             fixture_advance(n.shard[ahead], 100);
-            assert_int_equal(sched_arrive(&f->shard.sched, &e, 1, SCHED_WRITE, &hash, 1, 0),
-                             SCHED_GRANTED);
+            key_locks_add(&f->shard.locks, hash, LOCK_CLAIM);
             over(&n, "$-1\r\n", "GET", keys[i]);
             expect(f, "$-1\r\n", "GET", keys[i]);
             for (uint32_t s = 0; s < SHARDS; s++)
                 assert_int_equal(reactor_now_ms(&n.shard[s]->shard.reactor),
                                  FIXTURE_START_MS + 100);
-            sched_leave(&f->shard.sched, &e);
+            shard_unlock_key(&f->shard, hash, LOCK_CLAIM);
             end(&n);
         }
 }

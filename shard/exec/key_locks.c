@@ -1,0 +1,75 @@
+/* The table of locked keys (key_locks.h). It uses linear probing, and is at most half full. */
+#include "shard/exec/key_locks.h"
+
+#include "shard/base/assert.h"
+#include "shard/base/mem.h"
+
+#define SLOTS_MIN 16u
+
+struct key_lock {
+    uint64_t hash;
+    uint32_t holders[LOCK_KINDS];
+};
+
+static uint32_t kinds_of(const struct key_lock *k)
+{
+    uint32_t kinds = 0;
+    for (uint32_t kind = 0; kind < LOCK_KINDS; kind++)
+        kinds |= (uint32_t)(k->holders[kind] != 0) << kind;
+    return kinds;
+}
+
+/* Returns the key's slot, or the free slot that it would take. */
+static struct key_lock *find(const struct key_locks *l, uint64_t hash)
+{
+    uint32_t at = (uint32_t)hash & (l->cap - 1);
+    while (kinds_of(&l->slots[at]) != 0 && l->slots[at].hash != hash)
+        at = (at + 1) & (l->cap - 1);
+    return &l->slots[at];
+}
+
+static void resize(struct key_locks *l, uint32_t cap)
+{
+    struct key_locks old = *l;
+    l->slots = mem_zalloc(MEM_EXEC, cap * sizeof *l->slots);
+    l->cap = cap;
+    for (uint32_t i = 0; i < old.cap; i++)
+        if (kinds_of(&old.slots[i]) != 0) *find(l, old.slots[i].hash) = old.slots[i];
+    key_locks_free(&old);
+}
+
+void key_locks_add(struct key_locks *l, uint64_t hash, enum key_lock_kind kind)
+{
+    if (2 * l->count >= l->cap) resize(l, l->cap == 0 ? SLOTS_MIN : 2 * l->cap);
+    struct key_lock *k = find(l, hash);
+    l->count += kinds_of(k) == 0;
+    k->hash = hash;
+    k->holders[kind]++;
+}
+
+void key_locks_remove(struct key_locks *l, uint64_t hash, enum key_lock_kind kind)
+{
+    struct key_lock *k = find(l, hash);
+    assert(k->holders[kind] > 0);
+    k->holders[kind]--;
+    if (kinds_of(k) != 0) return;
+    l->count--;
+    /* The keys after the freed slot are inserted again, so that no probe ends early. */
+    for (uint32_t at = (uint32_t)(k - l->slots); kinds_of(&l->slots[++at & (l->cap - 1)]) != 0;) {
+        struct key_lock moved = l->slots[at & (l->cap - 1)];
+        l->slots[at & (l->cap - 1)] = (struct key_lock){.hash = 0};
+        *find(l, moved.hash) = moved;
+    }
+    if (l->cap > SLOTS_MIN && 8 * l->count < l->cap) resize(l, l->cap / 2);
+}
+
+uint32_t key_locks_kinds(const struct key_locks *l, uint64_t hash)
+{
+    return l->count == 0 ? 0 : kinds_of(find(l, hash));
+}
+
+void key_locks_free(struct key_locks *l)
+{
+    mem_free(MEM_EXEC, l->slots, l->cap * sizeof *l->slots);
+    *l = (struct key_locks){.slots = NULL};
+}

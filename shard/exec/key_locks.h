@@ -1,0 +1,46 @@
+/* shard/exec/key_locks.h: the locked keys of one shard. Only the thread that holds the shard may
+ * use them.
+ *
+ * A request that names a locked key waits and holds nothing meanwhile (node/dispatch/locks.c).
+ * Expiry, eviction and compaction skip the key. A lock hinders no other key, and the shard can
+ * be borrowed and held as usual.
+ *
+ * A key is identified by its 64-bit hash, so a collision only causes an unneeded wait. The
+ * database number is ignored, because MOVE and COPY use one name in two databases. */
+#ifndef MOON_EXEC_KEY_LOCKS_H
+#define MOON_EXEC_KEY_LOCKS_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include "shard/base/attr.h"
+
+enum key_lock_kind {
+    LOCK_CLAIM, /* Only the holder may use the key. */
+    LOCK_KEPT,  /* The key is kept for its blocked clients, which may be served (serve.c). */
+    LOCK_KINDS
+};
+
+struct key_lock;
+struct key_locks { /* A zeroed struct is an empty table. */
+    struct key_lock *slots;
+    uint32_t cap, count;
+    uint64_t waiters; /* Mask of the shards whose threads are woken at the next unlock. */
+};
+
+static inline bool key_locks_any(const struct key_locks *l)
+{
+    return unlikely(l->count != 0);
+}
+/* Locks are counted, so each key_locks_add() needs its own key_locks_remove(). */
+void key_locks_add(struct key_locks *l, uint64_t hash, enum key_lock_kind kind);
+void key_locks_remove(struct key_locks *l, uint64_t hash, enum key_lock_kind kind);
+/* Returns a mask with a bit for each kind of lock that the key has. */
+uint32_t key_locks_kinds(const struct key_locks *l, uint64_t hash);
+static inline bool key_locks_has(const struct key_locks *l, uint64_t hash)
+{
+    return key_locks_any(l) && key_locks_kinds(l, hash) != 0;
+}
+void key_locks_free(struct key_locks *l);
+
+#endif
