@@ -2,11 +2,14 @@
  * of the primary) on a replica. A record group that affects one shard, which in a cluster is
  * nearly every group, is applied by that shard's thread in parallel with the others.
  *
- * The shards stop reading at any other group (FLUSHALL, an index definition, a script over
- * several slots). When all have reached it, worker 0 pauses the shards and applies it to all of
- * them. */
+ * A shard stops reading a flow at any other group (a script over several slots, FLUSHALL, an index
+ * definition). When all flows of that transaction have reached it, one of those threads holds the
+ * shards that it concerns. It keeps them for a slice of time, and applies whatever else their flows
+ * contain meanwhile, so that many transactions share one hold and one transaction of the WALs. */
 #include "engines/search/loading.h"
 #include "node/dispatch/ask.h"
+#include "node/dispatch/borrow.h"
+#include "node/dispatch/hold.h"
 #include "node/replication/group/replica.h"
 #include "shard/base/log.h"
 #include "shard/db/cold.h"
@@ -31,7 +34,9 @@ struct flow_block {
 struct reader { /* One shard's read position in one flow. */
     struct flow_block *block;
     size_t at;
-    bool stands;      /* The reader has stopped at a group that worker 0 must apply. */
+    size_t prefetched; /* The offset in `block` up to which keys are prefetched. */
+    bool stands;       /* The reader has stopped at `group`, which needs a hold. */
+    struct flow_group group;
     uint64_t written; /* The offset applied and handed to the WAL. Other workers use stat_get(). */
 };
 static struct applier { /* The apply state of one shard. */
@@ -40,8 +45,15 @@ static struct applier { /* The apply state of one shard. */
     /* The next slot to check while a repair deletes the old keys of its slots. */
     uint32_t drop_slot;
     uint64_t drop_cursor;
-    struct buf args; /* Scratch array of struct bytes. */
+    uint64_t busy_shards; /* The shards of the last hold, if it used up its slice. */
+    struct buf args;      /* Scratch array of struct bytes. */
 } appliers[SHARDS_MAX];
+
+/* Where each flow has stopped. Other threads read this without a hold, to see if one would pay. */
+static struct stop {
+    _Alignas(64) _Atomic uint64_t readers; /* Mask of the shards that stand. */
+    _Atomic uint64_t txid;
+} stops[SHARDS_MAX];
 
 /* Readers that have not reached the end of their snapshot. */
 static _Atomic uint32_t snapshots_left;
@@ -80,7 +92,7 @@ static void leave_block(struct reader *r, uint32_t flow)
     struct flow_block *b = r->block;
     assert(b->readers > 0);
     r->block = b->next;
-    r->at = 0;
+    r->at = r->prefetched = 0;
     if (atomic_fetch_sub(&b->readers, 1) > 1) return;
     assert(flow_replica.inlets[flow].queued_bytes >= sizeof *b + b->bytes.len);
     if (atomic_fetch_sub(&flow_replica.inlets[flow].queued_bytes, sizeof *b + b->bytes.len) >
@@ -195,6 +207,7 @@ static void pass_group(struct flow_worker *fw, uint32_t flow, const struct flow_
 {
     struct reader *r = &appliers[fw->worker->index].readers[flow];
     r->at += g->bytes;
+    if (r->stands) stops[flow].readers &= ~shard_bit(fw->worker->index);
     r->stands = false;
     if (r->block->type != FLOW_RECORDS || unlikely(damaged)) return;
     assert(fw->applied[flow] + g->bytes == r->block->offset + r->at);
@@ -214,7 +227,17 @@ static bool is_for_all(const struct reader *r, const struct flow_group *g)
  * of change capture, which must lie between two transactions of the local WAL. */
 static bool goes_alone(const struct flow_group *g)
 {
-    return g->first.slot == JOURNAL_SLOT_ALL;
+    return g->first.slot == JOURNAL_SLOT_ALL && (g->first.engine != 0 || g->first.opcode != OP_TX);
+}
+
+static void stand(uint32_t shard, uint32_t flow, const struct flow_group *g)
+{
+    struct reader *r = &appliers[shard].readers[flow];
+    assert_slow(!r->stands && is_for_all(r, g));
+    r->stands = true;
+    r->group = *g;
+    atomic_store_explicit(&stops[flow].txid, g->txid, memory_order_relaxed);
+    stops[flow].readers |= shard_bit(shard);
 }
 
 /* Prefetches the keys of a batch. They come in random order and cost two or three cache misses
@@ -228,8 +251,8 @@ static void prefetch(const struct shard *s, const struct flow_group *groups, uin
     for (uint32_t i = 0; i < count; i++) {
         const struct journal_record_raw *u = &groups[i].first;
         struct bytes args = u->args, name;
-        if (groups[i].shards != UINT64_C(1) << s->index ||
-            flow__is_wide(u->engine, u->opcode, u->slot) || !journal_record_arg(&args, &name))
+        if (flow__is_wide(u->engine, u->opcode, u->slot) ||
+            slot_shard(u->slot, s->count) != s->index || !journal_record_arg(&args, &name))
             continue;
         keys[n] = (struct db_key){.name = name, .hash = hash_bytes(name), .slot = u->slot};
         db_prefetch_slot(s->ks, &keys[n++]);
@@ -296,6 +319,17 @@ static bool load_strings(struct shard *s, struct reader *r)
     return done > 0;
 }
 
+static void apply_alone(struct flow_worker *fw, uint32_t flow, const struct flow_group *g)
+{
+    uint32_t shard = fw->worker->index;
+    bool is_transaction =
+        g->first.bytes < g->bytes && appliers[shard].readers[flow].block->type == FLOW_RECORDS;
+    if (is_transaction) ask_replay_begins(shard_bit(shard));
+    if (g->shards >> shard & 1) apply_group(fw, flow, g);
+    if (is_transaction) ask_replay_ends(shard_bit(shard));
+    pass_group(fw, flow, g);
+}
+
 /* Applies one batch from a flow. Returns false if there was nothing to do. The batch is a single
  * record group in the local WAL, so shard_apply() never returns RC_AGAIN for it. */
 static bool apply_batch(struct flow_worker *fw, uint32_t flow)
@@ -317,22 +351,15 @@ static bool apply_batch(struct flow_worker *fw, uint32_t flow)
         at += groups[count].bytes;
     }
     if (count == 0) {
-        r->stands = true;
-        flow__ask_pause();
+        stand(s->index, flow, &groups[0]);
         return false;
     }
     if (r->block->type == FLOW_RECORDS && count > 1) prefetch(s, groups, count);
     if (unlikely(db_tier(s->ks) != NULL)) count = count_resident(fw, flow, groups, count);
     if (count == 0) return false;
     shard_tx_begin(s, 0, 0);
-    for (uint32_t i = 0; i < count; i++) {
-        bool is_transaction =
-            groups[i].first.bytes < groups[i].bytes && r->block->type == FLOW_RECORDS;
-        if (is_transaction) ask_replay_begins(UINT64_C(1) << s->index);
-        if (groups[i].shards >> s->index & 1) apply_group(fw, flow, &groups[i]);
-        if (is_transaction) ask_replay_ends(UINT64_C(1) << s->index);
-        pass_group(fw, flow, &groups[i]);
-    }
+    for (uint32_t i = 0; i < count; i++)
+        apply_alone(fw, flow, &groups[i]);
     shard_tx_end(s);
     return true;
 }
@@ -379,6 +406,12 @@ static bool apply_some(struct flow_worker *fw)
     return false;
 }
 
+static bool is_keeping_up(const struct shard *s)
+{
+    return !key_locks_any(&s->locks) && !db_is_behind(s->ks) &&
+           (s->journal == NULL || !journal_behind(s->journal));
+}
+
 static bool may_apply(struct flow_worker *fw)
 {
     assert(!fw->applying);
@@ -388,12 +421,192 @@ static bool may_apply(struct flow_worker *fw)
         flow__replica_fail("this node's WAL cannot be written");
         return false;
     }
-    bool may = !key_locks_any(&s->locks) && !db_is_behind(s->ks) &&
-               (s->journal == NULL || !journal_behind(s->journal)) &&
-               (flow_replica.stage == REPLICA_DRAINS ||
-                !ask_holds_replay(flows.orders.mode != TOPO_ASYNC));
+    bool may = is_keeping_up(s) && (flow_replica.stage == REPLICA_DRAINS ||
+                                    !ask_holds_replay(flows.orders.mode != TOPO_ASYNC));
     if (!may) flow__retry(fw);
     return may;
+}
+
+/* ---- Record groups that are applied while their shards are held. */
+
+struct held {
+    uint64_t shards, wanted; /* The held shards, and those that their flows wait for. */
+    uint64_t txid;           /* The id of the transaction in the local WALs. */
+    bool has_begun;          /* That transaction is open. */
+    bool is_over;            /* Nothing more may join it. */
+};
+
+static uint64_t readers_of(uint64_t of_flows)
+{
+    uint64_t shards = 0;
+    EACH_SHARD (i, of_flows)
+        shards |= flows.readers[i];
+    return shards;
+}
+
+/* True if all flows of the group have stopped at it. */
+static bool is_whole(const struct flow_group *g)
+{
+    EACH_SHARD (i, g->flows)
+        if (stops[i].readers != flows.readers[i] || stops[i].txid != g->txid) return false;
+    return true;
+}
+
+static void begin_held(struct held *h)
+{
+    if (h->has_begun) return;
+    h->has_begun = true;
+    bool several = (h->shards & (h->shards - 1)) != 0;
+    EACH_SHARD (i, h->shards) {
+        flow__worker(i)->applying = true;
+        shard_tx_begin(&node.workers[i]->shard, several ? h->txid : 0, several ? h->shards : 0);
+    }
+}
+
+static void end_held(const struct held *h)
+{
+    EACH_SHARD (i, h->has_begun ? h->shards : 0) {
+        shard_tx_end(&node.workers[i]->shard);
+        flow__worker(i)->applying = false;
+    }
+    (void)slab_use(worker_self()->shard.slab);
+}
+
+static void prefetch_ahead(const struct shard *s, struct reader *r, uint32_t flow)
+{
+    struct flow_group groups[BATCH_GROUPS];
+    uint32_t count = 0;
+    for (r->prefetched = r->at; count < BATCH_GROUPS && r->prefetched < r->block->bytes.len &&
+                                scan(r, r->prefetched, flow, &groups[count]);)
+        r->prefetched += groups[count++].bytes;
+    prefetch(s, groups, count);
+}
+
+/* Applies a held shard's groups of one flow, up to a batch or until it stands. Anything unusual is
+ * left to the shard's own thread. Returns true if the reader has advanced. */
+static bool advance_held(struct held *h, uint32_t shard, uint32_t flow)
+{
+    struct flow_worker *fw = flow__worker(shard);
+    struct shard *s = &fw->worker->shard;
+    struct reader *r = &appliers[shard].readers[flow];
+    struct flow_group g;
+    uint32_t count = 0;
+    assert_slow(worker_is_held(fw->worker));
+    if (appliers[shard].drop_slot != SLOT_COUNT) return false;
+    for (; count < BATCH_GROUPS && !r->stands && has_records(r, flow); count++) {
+        if (r->block->type != FLOW_RECORDS || !scan(r, r->at, flow, &g)) break;
+        if (r->at >= r->prefetched) prefetch_ahead(s, r, flow);
+        if (is_for_all(r, &g)) {
+            stand(shard, flow, &g);
+            return true;
+        }
+        if (goes_alone(&g)) break;
+        if (db_tier(s->ks) != NULL && !fetch_values(s, r->block->bytes.data + r->at, &g)) break;
+        begin_held(h);
+        (void)slab_use(s->slab);
+        apply_alone(fw, flow, &g);
+    }
+    return count > 0;
+}
+
+static void apply_parts(struct flow_worker *fw, uint64_t of_flows)
+{
+    (void)slab_use(fw->worker->shard.slab);
+    EACH_SHARD (i, of_flows) {
+        const struct reader *r = &appliers[fw->worker->index].readers[i];
+        if (!flow__reads(fw, i)) continue;
+        assert(r->stands);
+        apply_group(fw, i, &r->group);
+        pass_group(fw, i, &r->group);
+    }
+}
+
+/* Applies the transaction at which a flow stands, if it can. Returns true if it did. */
+static bool apply_whole(struct held *h, uint32_t flow)
+{
+    const struct reader *first = &appliers[__builtin_ctzll(flows.readers[flow])].readers[flow];
+    if (!first->stands || !is_whole(&first->group)) return false;
+    uint64_t of_flows = first->group.flows, shards = readers_of(of_flows);
+    bool is_alone = false;
+    h->wanted |= shards;
+    if ((shards & ~h->shards) != 0) return false;
+    EACH_SHARD (i, of_flows)
+        is_alone |= goes_alone(&appliers[__builtin_ctzll(flows.readers[i])].readers[i].group);
+    h->is_over = is_alone;
+    if (is_alone && h->has_begun) return false;
+    begin_held(h);
+    ask_replay_begins(shards);
+    EACH_SHARD (shard, shards)
+        apply_parts(flow__worker(shard), of_flows);
+    ask_replay_ends(shards);
+    return true;
+}
+
+/* Gives each flow of the held shards one step. Returns false if none has advanced. */
+static bool step_held(struct held *h)
+{
+    bool moved = false;
+    for (uint32_t i = 0; i < flows.count && !h->is_over && !damaged; i++) {
+        if ((flows.readers[i] & ~h->shards) != 0) continue;
+        EACH_SHARD (shard, flows.readers[i])
+            moved |= advance_held(h, shard, i);
+        moved |= apply_whole(h, i);
+    }
+    return moved;
+}
+
+/* Returns true if the slice has ended before the work. */
+static bool apply_held(struct held *h, const struct clock *clock, uint64_t until_ns)
+{
+    EACH_SHARD (i, h->shards)
+        if (!is_keeping_up(&node.workers[i]->shard)) return false;
+    for (uint32_t steps = 1; step_held(h); steps++)
+        if (steps % 8 == 0 && clock_mono_ns(clock) >= until_ns) return true;
+    return false;
+}
+
+/* Holds those shards, and more as their transactions turn out to need them. Their own threads then
+ * acknowledge, and continue with what is left. */
+static void hold_and_apply(struct flow_worker *fw, uint64_t shards)
+{
+    struct worker *w = fw->worker;
+    struct applier *a = &appliers[w->index];
+    uint64_t until_ns = clock_mono_ns(w->shard.reactor.clock) + SLICE_NS;
+    struct held h = {.wanted = shards | a->busy_shards};
+    bool is_busy = false;
+    while (!is_busy && h.wanted != h.shards) {
+        h = (struct held){.shards = h.wanted, .wanted = h.wanted, .txid = node_txid(w)};
+        if (hold_begin_soon(w, h.shards) != HOLD_TAKEN) break;
+        /* A pause may have ended the session while this thread waited. */
+        if (flow_replica.stage >= REPLICA_STREAMS)
+            is_busy = apply_held(&h, w->shard.reactor.clock, until_ns);
+        end_held(&h);
+        hold_end(w);
+    }
+    borrow__give_back(w);
+    a->busy_shards = is_busy ? h.shards : 0;
+    flow__wake(h.has_begun ? h.shards : h.shards & ~shard_bit(w->index));
+    if (!h.has_begun) flow__retry(fw);
+}
+
+/* The last thread to stop at a transaction finds it whole. If every flow that it needs has stopped,
+ * but at another one, a pause tells whether they wait for each other. */
+static void look_at_stops(struct flow_worker *fw)
+{
+    uint64_t shards = 0;
+    bool is_stuck = false;
+    for (uint32_t i = 0; i < flows.count; i++) {
+        const struct reader *r = &appliers[fw->worker->index].readers[i];
+        if (!flow__reads(fw, i) || !r->stands) continue;
+        if (is_whole(&r->group)) shards |= readers_of(r->group.flows);
+        is_stuck = true;
+    }
+    for (uint32_t i = 0; is_stuck && i < flows.count; i++)
+        is_stuck = stops[i].readers == flows.readers[i];
+    if (shards != 0)
+        hold_and_apply(fw, shards);
+    else if (is_stuck)
+        flow__ask_pause();
 }
 
 void flow__apply_iteration(struct flow_worker *fw)
@@ -411,6 +624,7 @@ void flow__apply_iteration(struct flow_worker *fw)
     while (more && clock_mono_ns(s->reactor.clock) < until_ns);
     fw->applying = false;
     if (more || shard_has_ready(s)) flow__wake(UINT64_C(1) << s->index);
+    if (!damaged) look_at_stops(fw);
 }
 
 bool flow__apply_publish(struct flow_worker *fw)
@@ -440,80 +654,32 @@ struct flow_ack flow__apply_ack(uint32_t flow)
     return ack;
 }
 
-/* ---- Record groups that worker 0 applies while the other workers are paused. */
-
-/* Runs `work` on every shard, as one cross-shard transaction in the local WAL. */
-static void on_all_shards(struct worker *w, void (*work)(struct flow_worker *fw, uint64_t arg),
-                          uint64_t arg)
-{
-    assert(workers_are_paused());
-    uint64_t txid = node.shards > 1 ? node_txid(w) : 0;
-    for (uint32_t i = 0; i < node.shards; i++) {
-        struct flow_worker *fw = flow__worker(i);
-        struct shard *s = &fw->worker->shard;
-        (void)slab_use(s->slab);
-        fw->applying = true;
-        shard_tx_begin(s, txid, txid != 0 ? UINT64_MAX >> (64 - node.shards) : 0);
-        work(fw, arg);
-        shard_tx_end(s);
-        fw->applying = false;
-    }
-    (void)slab_use(w->shard.slab);
-}
-
-static void apply_parts(struct flow_worker *fw, uint64_t of_flows)
-{
-    for (uint32_t i = 0; i < flows.count; i++) {
-        const struct reader *r = &appliers[fw->worker->index].readers[i];
-        struct flow_group g;
-        if (!(of_flows >> i & 1) || !flow__reads(fw, i) || !scan(r, r->at, i, &g)) continue;
-        assert(r->stands);
-        apply_group(fw, i, &g);
-        pass_group(fw, i, &g);
-    }
-}
-
-/* Returns true if all readers of the flow have stopped, and describes the group they stopped at
- * in *out. */
-static bool stands_at(uint32_t flow, struct flow_group *out)
-{
-    const struct reader *r = &appliers[flow % node.shards].readers[flow];
-    assert(r->block != NULL);
-    for (uint64_t left = flows.readers[flow]; left != 0; left &= left - 1)
-        if (!appliers[__builtin_ctzll(left)].readers[flow].stands) return false;
-    return scan(r, r->at, flow, out);
-}
+/* ---- What worker 0 does while the other workers are paused. */
 
 void flow__apply_paused(struct worker *w)
 {
     assert(workers_are_paused());
-    struct flow_group groups[SHARDS_MAX];
     uint64_t standing = 0, awaited = 0;
+    struct held h = {.shards = shards_all(), .txid = node_txid(w)};
     if (flow_replica.stage < REPLICA_STREAMS || damaged) return;
-    for (uint32_t i = 0; i < flows.count; i++)
-        standing |= (uint64_t)stands_at(i, &groups[i]) << i;
-    for (uint32_t i = 0; i < flows.count; i++) {
-        if (!(standing >> i & 1)) continue;
-        bool whole = (groups[i].flows & ~standing) == 0;
-        for (uint64_t left = groups[i].flows; whole && left != 0; left &= left - 1)
-            whole = groups[__builtin_ctzll(left)].txid == groups[i].txid;
-        awaited |= groups[i].flows;
-        if (!whole) continue;
-        ask_replay_begins(shards_all());
-        on_all_shards(w, apply_parts, groups[i].flows);
-        ask_replay_ends(shards_all());
-        standing &= ~groups[i].flows;
+    for (uint32_t i = 0; i < flows.count && !h.is_over; i++)
+        (void)apply_whole(&h, i);
+    end_held(&h);
+    for (uint32_t i = 0; i < flows.count && !h.has_begun; i++) {
+        if (stops[i].readers != flows.readers[i]) continue;
+        standing |= shard_bit(i);
+        awaited |= appliers[__builtin_ctzll(flows.readers[i])].readers[i].group.flows;
     }
-    /* In a cluster, cross-shard transactions run one at a time, so all flows have them in the
-     * same order. A circular wait therefore means that the stream is damaged. */
+    /* Transactions hold their shards on the primary, so all flows have them in one order. A
+     * circular wait therefore means that the stream is damaged. */
     if (standing != 0 && awaited == standing)
         damage("transactions that wait for each other", &(struct buf){.len = 0});
 }
 
-static void clear_shard(struct flow_worker *fw, uint64_t unused)
+static void clear_shard(struct flow_worker *fw)
 {
     struct shard *s = &fw->worker->shard;
-    (void)unused;
+    (void)slab_use(s->slab);
     engines_clear(s);
     run_record(s, &(struct journal_record){.opcode = OP_FLUSHALL,
                                            .slot = JOURNAL_SLOT_ALL,
@@ -526,7 +692,12 @@ static void clear_shard(struct flow_worker *fw, uint64_t unused)
 
 void flow__apply_clear(struct worker *w)
 {
-    on_all_shards(w, clear_shard, 0);
+    assert(workers_are_paused());
+    struct held h = {.shards = shards_all(), .txid = node_txid(w)};
+    begin_held(&h);
+    EACH_SHARD (i, h.shards)
+        clear_shard(flow__worker(i));
+    end_held(&h);
 }
 
 void flow__apply_tell_loading(bool on)
@@ -558,6 +729,7 @@ void flow__apply_begin(struct worker *w)
         struct flow_inlet *in = &flow_replica.inlets[i];
         in->layout = flow_layout_of(i, flows.count, node.shards);
         in->newest = NULL;
+        stops[i].readers = 0;
         add_block(in, FLOW_RECORDS, (struct buf){.tag = MEM_JOURNAL});
         snapshots_left += in->newest->readers;
         for (uint64_t left = in->layout.readers; left != 0; left &= left - 1)
@@ -582,8 +754,9 @@ bool flow__apply_drained(void)
     for (uint32_t shard = 0; shard < node.shards; shard++)
         for (uint32_t i = 0; i < flows.count; i++) {
             const struct reader *r = &appliers[shard].readers[i];
-            if (r->block != NULL && !r->stands &&
-                (r->at < r->block->bytes.len || r->block->next != NULL))
+            if (r->block == NULL) continue;
+            if (r->stands ? is_whole(&r->group)
+                          : r->at < r->block->bytes.len || r->block->next != NULL)
                 return false;
         }
     return true;

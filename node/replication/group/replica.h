@@ -73,7 +73,7 @@ void flow__apply_end(void); /* Frees the queues. Call it in a pause. */
 /* Moves in->partial into the queue as a block. */
 void flow__apply_queue(struct flow_inlet *in, enum flow_type type);
 void flow__apply_iteration(struct flow_worker *fw);
-/* Applies, in a pause, the record groups that span several shards or flows. */
+/* In a pause: applies the transactions at which all their flows stand, or notes a circular wait. */
 void flow__apply_paused(struct worker *w);
 bool flow__apply_loaded(void); /* Returns true once every shard has applied the snapshot. */
 /* Returns true if nothing more can be applied. Call it in a pause. */

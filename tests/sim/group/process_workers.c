@@ -4,6 +4,7 @@
 #include "engines/search/loading.h"
 #include "node/cluster/cluster.h"
 #include "node/dispatch/barrier.h"
+#include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch.h"
 #include "node/persistence/saving.h"
 #include "node/replication/group/primary.h"
@@ -75,6 +76,29 @@ bool barrier_begin(struct worker *w)
 void barrier_end(void)
 {
     self->hold = (struct hold){.on = false};
+}
+
+/* A shard that hangs cannot be held. */
+enum hold_result hold_begin_soon(struct worker *w, uint64_t shards)
+{
+    EACH_SHARD (i, shards)
+        if (this_node->world->now_ms < this_node->shard_paused_ms[i]) return HOLD_BUSY;
+    w->hold = (struct hold){.on = true, .shards = (shards | w->borrowed) & ~shard_bit(w->index)};
+    w->borrowed = 0;
+    return HOLD_TAKEN;
+}
+
+void hold_end(struct worker *w)
+{
+    w->borrowed = w->hold.shards;
+    w->hold = (struct hold){.on = false};
+}
+
+void borrow__give_back_all(struct worker *w)
+{
+    EACH_SHARD (i, w->borrowed)
+        workers_write_log(&node.workers[i]->shard);
+    w->borrowed = 0;
 }
 
 void worker_later(struct worker *w, part_step *work)

@@ -45,7 +45,10 @@ const struct cmd_spec *const *command_rows(void)
 uint64_t node_txid(struct worker *w) { return ++w->txids * SHARDS_MAX + w->index; }
 
 /* Errors and redirections say nothing about data, so they are dropped. */
-void dispatch_refuse(struct conn *c, const struct request *rq, const char *error) {}
+enum admission dispatch_refuse(struct conn *c, const struct request *rq, const char *error)
+{
+    return ADMISSION_REFUSED;
+}
 void conn_reply_end(struct conn *c, const struct reply *r, size_t start) { r->out->len = start; }
 struct cluster_client cluster_client_of(const struct conn *c) { return (struct cluster_client){0}; }
 
