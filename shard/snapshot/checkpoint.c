@@ -1,11 +1,18 @@
 /* shard/snapshot/checkpoint.c: from the walk over the keys into the checkpoint's log.
  *
  * Memory: the steps wait while more than AHEAD_BYTES have not reached the kernel. What is about to change is saved all the
- * same; if that goes on for long writers wait for this log as for their own (journal_behind). */
+ * same; if that goes on for long writers wait for this log as for their own (journal_behind).
+ *
+ * Pacing: a slice delays the requests that arrive during it, and a thread that never sleeps competes with the clients for
+ * a CPU. So while the shard serves many requests, the task runs one slice in a millisecond. It runs without rest when the WAL
+ * grows too fast for that, which bounds the space on the disk. */
 #include "shard/snapshot/checkpoint.h"
 
 #define AHEAD_BYTES (4u << 20)
-#define TICK_MS 2u
+#define TICK_MS 1u
+#define WINDOW_MS 8u
+#define WINDOW_COMMANDS_MIN 16u /* Fewer commands in a window are not worth resting for. */
+#define LEAD_MIN 4u /* The checkpoint writes at least this many bytes for each byte of the WAL. */
 
 static void save_record(struct shard_tap *t, const struct journal_head *head, bool joined,
                         const struct bytes *args, uint32_t argc)
@@ -39,6 +46,19 @@ static void close_log(struct snap_checkpoint *c)
     c->over(c, rc);
 }
 
+static bool should_rest(struct snap_checkpoint *c)
+{
+    const struct shard *s = c->shard;
+    uint64_t now_ms = reactor_mono_ms(&s->reactor);
+    if (now_ms - c->window_ms >= WINDOW_MS) {
+        c->is_serving = s->stats.commands - c->window_commands >= WINDOW_COMMANDS_MIN;
+        c->window_ms = now_ms;
+        c->window_commands = s->stats.commands;
+    }
+    return c->is_serving && journal_lsn(c->log) - c->first_lsn >=
+                                LEAD_MIN * (shard_newest_lsn(s) - c->first_wal_lsn);
+}
+
 static bool run(struct task *t, uint32_t budget_us)
 {
     struct snap_checkpoint *c = container_of(t, struct snap_checkpoint, task);
@@ -52,7 +72,7 @@ static bool run(struct task *t, uint32_t budget_us)
     bool more = snap_effects_step(&c->walk, budget_us);
     uint64_t ahead = journal_checkpoint_write(c->log, c->shard->reactor.wall_us);
     c->walked = !more;
-    if (!more || ahead < AHEAD_BYTES || c->gives_up) return true;
+    if (!more || c->gives_up || (ahead < AHEAD_BYTES && !should_rest(c))) return true;
     wait_for_disk(c);
     return false;
 }
@@ -75,6 +95,8 @@ void snap_checkpoint_begin(struct snap_checkpoint *c, struct journal_checkpoint 
     c->walked = c->gives_up = false;
     c->log = journal_checkpoint_log(cp, s->journal, s->io, s->reactor.timers);
     journal_beside(s->journal, c->log);
+    c->first_lsn = journal_lsn(c->log);
+    c->first_wal_lsn = shard_newest_lsn(s);
     snap_effects_begin(&c->walk);
     task_wake(&s->reactor.tasks, &c->task);
 }

@@ -23,6 +23,9 @@ struct snap_checkpoint { /* the caller's memory, for as long as the shard lives 
     struct timer tick; /* while it waits for the disk */
     struct snap_effects walk;
     bool walked, gives_up;
+    /* Pacing. The shard's commands are counted in windows of time. */
+    uint64_t window_ms, window_commands, first_lsn, first_wal_lsn;
+    bool is_serving;
 };
 /* shard, over and stops are set. */
 void snap_checkpoint_init(struct snap_checkpoint *c);
