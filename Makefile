@@ -214,11 +214,11 @@ $(OUT)/%.o: %.c $(OUT)/.flags | $(OUT)/version.h $(PRECOMPILED)
 	$(Q)$(CCACHE) $(COMPILE) $(TIER_$(MODE)_$(call tier_of,$<)) $(if $(PRECOMPILED),-include $(OUT)/$(call tier_of,$<).h) \
 	    $(if $(WERROR),-Werror) -MMD -MP -c -o $@ $<
 
-# -w: generated code is not ours to mend.
+# -w: generated code is not ours to mend. On Debian 13 protoc-c advises protoc, which would be another package.
 $(OUT)/%.pb-c.c: %.proto $(OUT)/.flags
 	@mkdir -p $(@D)
 	$(if $(V),,@echo '  PB   $@')
-	$(Q)protoc-c --c_out=$(OUT) $<
+	$(Q)said=$$(protoc-c --c_out=$(OUT) $< 2>&1) || { echo "$$said" >&2; false; }
 $(OUT)/%.pb-c.o: $(OUT)/%.pb-c.c
 	$(Q)$(CCACHE) $(COMPILE) -w -c -o $@ $<
 # Other flags, other objects: a change on the command line or here rebuilds what it concerns.

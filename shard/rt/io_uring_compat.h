@@ -9,5 +9,11 @@
 /* Linux 6.15: whoever sleeps in io_uring_enter() need not count as waiting for a disk. */
 #define COMPAT_FEAT_NO_IOWAIT (1u << 17)
 #define COMPAT_ENTER_NO_IOWAIT (1u << 7)
+/* The type of the sizes of io_uring_prep_fallocate(). The liburing that states no version is 2.3. */
+#ifdef IO_URING_VERSION_MAJOR
+#define COMPAT_FALLOCATE_SIZE uint64_t
+#else
+#define COMPAT_FALLOCATE_SIZE off_t
+#endif
 
 #endif
