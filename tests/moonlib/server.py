@@ -15,7 +15,9 @@ import socket
 import subprocess
 import tempfile
 import time
+import zlib
 
+from moonlib import setups
 from moonlib.resp import HANG_SECONDS, Client, Disconnected, ReplyError
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
@@ -200,13 +202,20 @@ def start(argv_of, folder, port, host="127.0.0.1"):
     raise AssertionError("not reached")
 
 
-THREADS = os.environ.get("MOON_TEST_THREADS", "all")
+def threads_setting(args):
+    """Half of the system tests run with the default, `load`, and half with `all`, which makes even a light load cross threads. The long
+    form gives each test the other one. Tests that stop a thread with DEBUG must know on which threads their clients are."""
+    if "--enable-debug-command" in args:
+        return "all"
+    test = os.environ.get("PYTEST_CURRENT_TEST", "").rsplit(" ", 1)[0]
+    gets_default = "tests/system/" in test and zlib.crc32(test.encode()) % 2 == setups.FULL
+    return os.environ.get("MOON_TEST_THREADS") or ("load" if gets_default else "all")
 
 
 def start_moon(shards=1, io=None, args=(), folder=None, port=None, appendonly="no", host="127.0.0.1", prefix=(), binary=None,
                default_admin_port=False):
     """Moon on 127.0.0.1, or on a host of network.py with its prefix; `io`: epoll, uring or None for what it chooses (or MOON_TEST_IO says).
-    MOON_TEST_ARGS: settings for every node. Clients are dealt to all threads in turn, so that a light load crosses them too.
+    MOON_TEST_ARGS: settings for every node.
     The admin port is closed unless the test names one or asks for the default, because all lanes would compete for 9100."""
     io = io or os.environ.get("MOON_TEST_IO")
     thrown_away = folder is None and appendonly == "no" and not {"--save", "--config"} & set(map(str, args))  # no dump at its end
@@ -215,7 +224,7 @@ def start_moon(shards=1, io=None, args=(), folder=None, port=None, appendonly="n
     def argv(chosen, where):
         return [*prefix, binary or moon_binary(), "--port", str(chosen), "--bind", host, "--dir", where,
                 "--shards", str(shards), "--appendonly", appendonly,
-                *(["--shard-threads", THREADS] if int(shards) > 1 and binary is None else []),
+                *(["--shard-threads", threads_setting(args)] if int(shards) > 1 and binary is None else []),
                 *(["--io", io] if io else []), *(["--save", ""] if thrown_away else []),
                 *([] if has_admin_port else ["--admin-port", "0"]),
                 *os.environ.get("MOON_TEST_ARGS", "").split(), *map(str, args)]
