@@ -14,6 +14,7 @@
 #include "shard/exec/cross.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/job.h"
+#include "shard/exec/meter.h"
 #include "shard/types/list.h"
 
 struct serving { /* A ready key that is locked, because its waiters cannot be served yet. */
@@ -93,6 +94,7 @@ static enum outcome serve(struct shard *s, struct waiter_part *p, uint32_t place
     x->access = rq->access;
     x->wait = &run;
     rq->spec->run(x);
+    exec_meter_end();
     exec__close_run(x, &run);
     if (unlikely(x->events != NULL)) exec__tell_events(x);
     arena_rewind(&s->scratch, mark);

@@ -8,6 +8,7 @@
 #include "shard/base/log.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
+#include "shard/exec/meter.h"
 #include "shard/resp/value.h"
 
 /* ---- running a request */
@@ -169,6 +170,7 @@ HOT_INLINE void run_request(struct shard *s, const struct request *rq, struct re
     x->string_bytes_max = atomic_load_explicit(&s->shared->string_bytes_max, memory_order_relaxed);
     reply->may_refuse = spec->flags & CMD_READONLY;
     spec->run(x);
+    exec_meter_end();
     reply->may_refuse = false;
     if (unlikely(reply->errored)) note_failure(s, spec, reply, part);
     assert_slow(is_one_at_most(reply));

@@ -1,0 +1,33 @@
+/* shard/exec/meter.h: what one command may use of time and of working memory, in all its paths, patterns and keys together. A command
+ * whose cost a client can multiply asks before it works, and before its first change. A command from a log is never refused, since
+ * it has succeeded before. */
+#ifndef MOON_EXEC_METER_H
+#define MOON_EXEC_METER_H
+
+#include "shard/base/budget.h"
+#include "shard/exec/exec.h"
+
+/* A step takes about 5 ns. A command adds to these what a few passes over its data take. */
+#define EXEC_STEPS (4 << 20)
+#define ERR_STEPS "ERR the command takes too many steps: ask for less at once"
+
+struct exec_meter {
+    int64_t steps_left; /* Negative: the command has to fail. */
+    size_t taken;
+    struct work_memory memory; /* It is charged to the workspace of the first key. */
+    bool is_open, is_unlimited;
+};
+struct exec_meter *exec_meter(const struct exec *x);
+/* These two reply nothing. False: the command has to fail, with ERR_STEPS or ERR_BUDGET. Memory counts until the command ends. */
+MUST_CHECK bool exec_spend(struct exec *x, uint64_t steps);
+MUST_CHECK bool exec_take_memory(struct exec *x, size_t bytes);
+
+/* The caller of a command's run() calls this afterwards. */
+extern _Thread_local struct exec_meter exec__meter;
+void exec__meter_close(void);
+static inline void exec_meter_end(void)
+{
+    if (unlikely(exec__meter.is_open)) exec__meter_close();
+}
+
+#endif
