@@ -24,6 +24,7 @@ struct grep {
     uint32_t count;
     bool all, with_values, nocase;
     int64_t limit, steps_left;
+    size_t position; /* Where in the text the last step ended. */
     pcre2_match_context *matching;
     pcre2_match_data *data;
 };
@@ -71,9 +72,12 @@ static bool parse_options(struct exec *x, struct grep *g)
 
 static int count_step(pcre2_callout_block *at, void *arg)
 {
-    (void)at;
     struct grep *g = arg;
-    return --g->steps_left >= 0 ? 0 : PCRE2_ERROR_CALLOUT;
+    /* One item, such as [a-z]+, can read the whole text. */
+    size_t read = at->current_position > g->position ? at->current_position - g->position : 0;
+    g->position = at->current_position;
+    g->steps_left -= 1 + (int64_t)(read / 2);
+    return g->steps_left >= 0 ? 0 : PCRE2_ERROR_CALLOUT;
 }
 
 static bool compile(struct exec *x, struct grep *g, struct condition *c)
@@ -144,6 +148,7 @@ static bool holds(struct grep *g, const struct condition *c, struct bytes text)
     if (c->kind == MATCH && g->nocase) return contains_nocase(g, text, c->text);
     if (c->kind == MATCH)
         return c->text.len == 0 || memmem(text.data, text.len, c->text.data, c->text.len) != NULL;
+    g->position = 0;
     int rc = pcre2_match(c->code, text.data, text.len, 0, 0, g->data, g->matching);
     if (rc < 0 && rc != PCRE2_ERROR_NOMATCH) g->steps_left = -1; /* It has met a limit. */
     return rc >= 0;

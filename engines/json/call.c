@@ -4,7 +4,6 @@
 #include <stdlib.h>
 
 #define ERR_TOO_LARGE "ERR a JSON document may take at most 512 MB: spread it over several keys"
-/* A value that is written to many matches multiplies: 60 KB for each of 12,000 would hold the shard for half a minute. */
 #define COPIES_BYTES_MAX (64u << 20)
 #define ERR_TOO_MANY_COPIES                                                                        \
     "ERR the copies of this value for all matches of the path would take more than 64 MB: use a "  \
@@ -62,10 +61,16 @@ bool json__begin(struct json_call *c, struct exec *x, uint32_t path_arg)
     c->path_arg = path_arg;
     c->matches = NULL;
     c->count = c->cap = 0;
-    c->places_bytes = 0;
+    c->places_bytes = c->copies_bytes = 0;
     c->writes = c->failed = false;
     buf_init(&c->effect, MEM_EXEC);
     return json_path_read(&c->path, c->path_text, x->scratch, &why) || refuse_with(x, &why);
+}
+
+void json__allow_steps(struct json_call *c)
+{
+    struct exec_meter *m = exec_meter(c->x);
+    if (c->root != NULL && m->steps_left >= 0) m->steps_left += json_path_steps_for(c->root);
 }
 
 bool json__read(struct json_call *c, struct bytes key)
@@ -73,6 +78,7 @@ bool json__read(struct json_call *c, struct bytes key)
     struct engine_value *v;
     if (!engine_key_read(c->x, key, &json_type, &v)) return false;
     c->root = v != NULL ? json_root(v) : NULL;
+    json__allow_steps(c);
     return true;
 }
 
@@ -83,6 +89,7 @@ bool json__open(struct json_call *c, struct bytes key)
     if (!engine_key_open(c->x, key, &json_type, &c->key)) return false;
     c->writes = true;
     c->root = c->key.value != NULL ? json_root(c->key.value) : NULL;
+    json__allow_steps(c);
     return true;
 }
 
@@ -96,7 +103,9 @@ static uint8_t *put_trail(uint8_t *to, const struct json_trail *trail)
 static bool make_room(struct json_call *c)
 {
     size_t cap = c->cap == 0 ? 1 : 2 * (size_t)c->cap, bytes = cap * sizeof *c->matches;
-    if (bytes > 4 * (size_t)JSON_BYTES_MAX || !json_can_allocate(2 * bytes)) return false;
+    if (bytes > 4 * (size_t)JSON_BYTES_MAX || !exec_take_memory(c->x, bytes) ||
+        !json_can_allocate(2 * bytes))
+        return false;
     struct json_match *more = arena_alloc(c->x->scratch, bytes);
     if (c->count > 0) memcpy(more, c->matches, c->count * sizeof *more);
     c->matches = more;
@@ -115,6 +124,8 @@ static bool note_match(void *ctx, json_ref v, const struct json_trail *trail)
     if (!c->writes) return !c->path.is_legacy;
     for (const struct json_trail *t = trail; t != NULL; t = t->up, m->depth++)
         bytes += JSON_STEP_HEAD_MAX + t->step.name.len;
+    c->failed = !exec_take_memory(c->x, bytes + 16);
+    if (c->failed) return false;
     uint8_t *place = arena_alloc(c->x->scratch, bytes + 1);
     m->edit.place = bytes_view(place, (size_t)(put_trail(place, trail) - place));
     c->places_bytes += bytes;
@@ -122,21 +133,40 @@ static bool note_match(void *ctx, json_ref v, const struct json_trail *trail)
 }
 
 /* The values follow the path. JSON.MSET has one for each key. */
-static bool copies_fit(const struct json_call *c)
+static size_t copies_bytes(const struct json_call *c)
 {
     const struct exec *x = c->x;
     uint32_t end = x->spec->keys.last != x->spec->keys.first ? c->path_arg + 2 : x->argc;
     uint64_t bytes = 0;
     for (uint32_t i = c->path_arg + 1; i < end; i++)
         bytes += x->argv[i].len;
-    return bytes * (c->count - 1) <= COPIES_BYTES_MAX;
+    return bytes * (c->count - 1);
+}
+
+bool json__check_copies(struct exec *x, size_t bytes)
+{
+    return bytes <= COPIES_BYTES_MAX || json__refuse(x, ERR_TOO_MANY_COPIES);
+}
+
+bool json__follow(const struct json_call *c, json_found *found, void *ctx)
+{
+    struct exec_meter *m = exec_meter(c->x);
+    int64_t steps = m->steps_left;
+    bool whole = json_path_select_within(&c->path, c->root, c->x->scratch, &steps,
+                                         m->is_unlimited ? NULL : &m->memory, found, ctx);
+    m->steps_left = steps;
+    return whole;
 }
 
 bool json__select(struct json_call *c)
 {
-    bool whole = json_path_select(&c->path, c->root, c->x->scratch, note_match, c);
-    if (!whole || c->failed) return json__refuse(c->x, JSON_PATH_TOO_COSTLY);
-    return c->count <= 1 || !c->writes || copies_fit(c) || json__refuse(c->x, ERR_TOO_MANY_COPIES);
+    if (!json__follow(c, note_match, c)) return json__refuse(c->x, JSON_PATH_TOO_COSTLY);
+    if (c->failed) return json__refuse(c->x, ERR_BUDGET);
+    if (c->count <= 1 || !c->writes) return true;
+    c->copies_bytes = copies_bytes(c);
+    /* The copies are in the effect, and then in the WAL's buffers. */
+    return json__check_copies(c->x, c->copies_bytes) &&
+           (exec_take_memory(c->x, 2 * c->copies_bytes) || json__refuse(c->x, ERR_BUDGET));
 }
 
 bool json__check_depth(const struct json_call *c, uint32_t depth)

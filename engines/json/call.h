@@ -9,6 +9,7 @@
 #include "engines/json/path.h"
 #include "engines/json/text.h"
 #include "shard/exec/engine_key.h"
+#include "shard/exec/meter.h"
 
 #define JSON_RECORD_BYTES 256u /* what a record of the WAL takes at most beside its arguments */
 #define JSON_NO_KEY "ERR could not perform this operation on a key that doesn't exist"
@@ -30,6 +31,7 @@ struct json_call {
     struct json_match *matches; /* in the command's scratch */
     uint32_t count, cap;
     size_t places_bytes;
+    size_t copies_bytes; /* What the value takes at all matches but the first. */
     bool writes, failed;
     struct buf effect; /* json__commit() or json__give_up() frees it */
 };
@@ -42,6 +44,12 @@ MUST_CHECK bool json__parse(struct exec *x, struct bytes text, struct json_parse
 MUST_CHECK bool json__begin(struct json_call *c, struct exec *x, uint32_t path_arg);
 MUST_CHECK bool json__read(struct json_call *c, struct bytes key);
 MUST_CHECK bool json__open(struct json_call *c, struct bytes key);
+/* Gives the command the steps that a document is worth. json__read() and json__open() do. */
+void json__allow_steps(struct json_call *c);
+/* Follows the path within the command's meter. It replies nothing. False: JSON_PATH_TOO_COSTLY. */
+MUST_CHECK bool json__follow(const struct json_call *c, json_found *found, void *ctx);
+/* A value that is written to many matches multiplies: 60 KB for each of 12,000 would hold the shard for half a minute. */
+MUST_CHECK bool json__check_copies(struct exec *x, size_t bytes);
 /* A legacy path that only reads has its first match alone. */
 MUST_CHECK bool json__select(struct json_call *c);
 MUST_CHECK bool json__check_depth(const struct json_call *c, uint32_t depth);

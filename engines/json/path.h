@@ -5,6 +5,7 @@
 
 #include "engines/json/edit.h"
 #include "shard/base/arena.h"
+#include "shard/base/budget.h"
 
 #define JSON_PATH_BYTES_MAX (64u << 10)
 
@@ -40,6 +41,14 @@ typedef bool json_found(void *ctx, json_ref v, const struct json_trail *trail);
 /* False: the path takes too much work for a value of this size, and JSON_PATH_TOO_COSTLY says so. */
 MUST_CHECK bool json_path_select(const struct json_path *path, json_ref root, struct arena *arena,
                                  json_found *found, void *ctx);
+/* The same within what is left of a command's steps, to which it adds nothing. The lists of its expressions are charged to the
+ * workspace of `memory`. */
+MUST_CHECK bool json_path_select_within(const struct json_path *path, json_ref root,
+                                        struct arena *arena, int64_t *steps_left,
+                                        const struct work_memory *memory, json_found *found,
+                                        void *ctx);
+/* The steps that each document adds to those of a command. */
+int64_t json_path_steps_for(json_ref root);
 #define JSON_PATH_TOO_COSTLY                                                                       \
     "ERR the path takes too many steps for a document of this size: use fewer `..` and filters, "  \
     "or a simpler regular expression"

@@ -4,15 +4,26 @@
 
 #include "engines/json/path_priv.h"
 
+#define FIGURE_STEPS_MIN 32 /* A cheaper one is not worth a place. */
+
 static const struct json_list nothing;
 
 /* ---- lists and values */
+
+/* Fails the search if there is no room. */
+static void take_memory(struct json_search *s, size_t bytes)
+{
+    s->bytes += bytes;
+    if (!json_can_allocate(bytes) || (s->is_charged && !work_memory_resize(&s->memory, s->bytes)))
+        s->steps_left = -1;
+}
 
 static void push(struct json_search *s, struct json_list *l, json_ref v)
 {
     if (l->count == l->cap) {
         size_t cap = l->cap == 0 ? 2 : 2 * (size_t)l->cap;
-        if (cap > INT32_MAX || !json_can_allocate(cap * sizeof v)) s->steps_left = -1;
+        if (cap > INT32_MAX) s->steps_left = -1;
+        if (s->steps_left >= 0) take_memory(s, cap * sizeof v);
         if (s->steps_left < 0) return;
         json_ref *items = arena_alloc(s->arena, cap * sizeof v);
         if (l->count > 0) memcpy(items, l->items, l->count * sizeof v);
@@ -47,7 +58,7 @@ static struct json_list number(struct json_search *s, double v)
 /* A string whose bytes the caller writes to *text_out. NULL: the search has failed. */
 static json_ref new_string(struct json_search *s, size_t len, uint8_t **text_out)
 {
-    if (!json_can_allocate(len)) s->steps_left = -1;
+    take_memory(s, len);
     if (!json__spend(s, len / 2)) return NULL;
     uint8_t *value = arena_alloc(s->arena, JSON_HEAD_MAX + len);
     *text_out = json_put_string_head(value, len);
@@ -312,7 +323,7 @@ static bool collect(void *ctx, json_ref v, const struct json_trail *trail)
     return true;
 }
 
-struct json_list json__evaluate(struct json_search *s, const struct json_expr *e, json_ref current)
+static struct json_list evaluate(struct json_search *s, const struct json_expr *e, json_ref current)
 {
     static const uint8_t truths[] = {TAG_FALSE, TAG_TRUE};
     if (s->steps_left < 0) return nothing;
@@ -333,4 +344,25 @@ struct json_list json__evaluate(struct json_search *s, const struct json_expr *e
     if (!is_one_number(b)) return nothing;
     if (e->op == DO_INDEX) return pick(s, e->first, a, json_number(b.items[0]));
     return is_one_number(a) ? calculate(s, e->op, a.items[0], b.items[0]) : nothing;
+}
+
+static bool uses_current(const struct json_expr *e)
+{
+    for (const struct json_expr *operand = e->first; operand != NULL; operand = operand->next)
+        if (uses_current(operand)) return true;
+    return e->op == DO_CURRENT;
+}
+
+struct json_list json__evaluate(struct json_search *s, const struct json_expr *e, json_ref current)
+{
+    for (uint32_t i = 0; i < s->figures_count; i++)
+        if (s->figures[i].of == e) return just(s, s->figures[i].number);
+    int64_t before = s->steps_left;
+    struct json_list l = evaluate(s, e, current);
+    if (before - s->steps_left > FIGURE_STEPS_MIN && e->op >= DO_ADD && is_one_number(l) &&
+        s->figures_count < JSON_FIGURES_MAX && !uses_current(e)) {
+        s->figures[s->figures_count].of = e;
+        memcpy(s->figures[s->figures_count++].number, l.items[0], json_bytes(l.items[0]).len);
+    }
+    return l;
 }

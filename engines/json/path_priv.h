@@ -30,11 +30,21 @@ struct json_list {
     uint32_t count, cap;
 };
 
+#define JSON_FIGURES_MAX 4u
 struct json_search {
     json_ref root;
     struct arena *arena;
     int64_t steps_left; /* negative: the search has failed */
     struct json_regex *regex;
+    size_t bytes; /* Of the lists and strings in the arena. */
+    bool is_charged;
+    struct work_memory memory;
+    /* Numbers such as max($[*].price), which are the same for each item of a filter. */
+    uint32_t figures_count;
+    struct {
+        const struct json_expr *of;
+        uint8_t number[JSON_HEAD_MAX];
+    } figures[JSON_FIGURES_MAX];
 };
 
 static inline bool json__spend(struct json_search *s, size_t steps)

@@ -23,7 +23,9 @@ static uint32_t bound(int64_t index, int64_t count)
 static bool passes(struct json_search *search, const struct json_expr *filter, json_ref v)
 {
     struct arena_mark mark = arena_mark(search->arena);
+    size_t bytes = search->bytes;
     bool holds = json__holds(search, filter, v);
+    search->bytes = bytes;
     arena_rewind(search->arena, mark);
     return holds;
 }
@@ -67,11 +69,20 @@ bool json__walk(const struct json_walk *w, const struct json_segment *s, json_re
     return true;
 }
 
-bool json_path_select(const struct json_path *path, json_ref root, struct arena *arena,
-                      json_found *found, void *ctx)
+int64_t json_path_steps_for(json_ref root)
 {
-    struct json_search search = {root, arena, STEPS_MIN, NULL};
-    search.steps_left += STEPS_PER_BYTE * (int64_t)json_memory(root);
+    return STEPS_PER_BYTE * (int64_t)json_memory(root);
+}
+
+bool json_path_select_within(const struct json_path *path, json_ref root, struct arena *arena,
+                             int64_t *steps_left, const struct work_memory *memory,
+                             json_found *found, void *ctx)
+{
+    struct json_search search = {.root = root,
+                                 .arena = arena,
+                                 .steps_left = *steps_left,
+                                 .is_charged = memory != NULL,
+                                 .memory.tenant = memory != NULL ? memory->tenant : 0};
     if (path->projection == NULL) {
         (void)json__walk(&(struct json_walk){&search, found, ctx}, path->first, root, NULL);
     } else {
@@ -80,5 +91,15 @@ bool json_path_select(const struct json_path *path, json_ref root, struct arena 
             continue;
     }
     if (search.regex != NULL) json__regex_free(&search);
+    work_memory_release(&search.memory);
+    *steps_left = search.steps_left;
     return search.steps_left >= 0;
+}
+
+/* An index must decide alike on every copy, so the budget is not asked. */
+bool json_path_select(const struct json_path *path, json_ref root, struct arena *arena,
+                      json_found *found, void *ctx)
+{
+    int64_t steps = STEPS_MIN + json_path_steps_for(root);
+    return json_path_select_within(path, root, arena, &steps, NULL, found, ctx);
 }

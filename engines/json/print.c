@@ -122,12 +122,18 @@ bool json_print_string(struct buf *out, struct bytes text)
 
 /* ---- values */
 
+static bool add_space(struct buf *out, const struct json_layout *layout, struct bytes space)
+{
+    return (layout->may_grow == NULL || layout->may_grow(layout->ctx, out->len + space.len)) &&
+           add(out, space);
+}
+
 bool json_print_break(struct buf *out, const struct json_layout *layout, uint32_t level)
 {
     if (layout == NULL) return true;
-    bool ok = add(out, layout->newline);
+    bool ok = add_space(out, layout, layout->newline);
     while (ok && level-- > 0)
-        ok = add(out, layout->indent);
+        ok = add_space(out, layout, layout->indent);
     return ok;
 }
 
@@ -140,7 +146,7 @@ static bool print_container(struct buf *out, json_ref v, const struct json_layou
         if (it.index > 0 && !add(out, BYTES_LIT(","))) return false;
         if (layout != NULL && !json_print_break(out, layout, level + 1)) return false;
         if (is_object && (!json_print_string(out, it.name) || !add(out, BYTES_LIT(":")) ||
-                          (layout != NULL && !add(out, layout->space))))
+                          (layout != NULL && !add_space(out, layout, layout->space))))
             return false;
         if (!json_print(out, it.value, layout, level + 1)) return false;
     }

@@ -6,12 +6,31 @@
 
 /* ---- JSON.GET and JSON.MGET */
 
+#define TEXT_PER_BYTE 6u /* A document gives no more text than that for each byte of its memory. */
+
 struct printing {
+    struct exec *x;
     struct buf text;
     const struct json_layout *layout;
+    size_t
+        allowed; /* Text beyond one whole document is work, which the command has to be granted. */
     uint32_t level, count;
-    bool is_list, failed;
+    bool is_list, failed, is_refused;
 };
+
+static bool may_grow(void *ctx, size_t bytes)
+{
+    struct printing *p = ctx;
+    if (likely(bytes <= p->allowed)) return true;
+    p->is_refused = !exec_take_memory(p->x, 2 * (bytes - p->allowed));
+    if (!p->is_refused) p->allowed = bytes;
+    return !p->is_refused;
+}
+
+static const char *why_failed(const struct printing *p)
+{
+    return p->is_refused ? ERR_BUDGET : ERR_TOO_LONG;
+}
 
 static bool print_match(void *ctx, json_ref v, const struct json_trail *trail)
 {
@@ -19,7 +38,8 @@ static bool print_match(void *ctx, json_ref v, const struct json_trail *trail)
     (void)trail;
     if (p->count++ > 0) buf_add_byte(&p->text, ',');
     p->failed = (p->is_list && !json_print_break(&p->text, p->layout, p->level + 1)) ||
-                !json_print(&p->text, v, p->layout, p->level + p->is_list);
+                !json_print(&p->text, v, p->layout, p->level + p->is_list) ||
+                !may_grow(p, p->text.len);
     return p->is_list && !p->failed;
 }
 
@@ -27,12 +47,13 @@ static bool print_match(void *ctx, json_ref v, const struct json_trail *trail)
 static const char *print_matches(const struct json_call *c, struct printing *p)
 {
     p->count = 0;
+    if (p->allowed < TEXT_PER_BYTE * json_memory(c->root))
+        p->allowed = TEXT_PER_BYTE * json_memory(c->root);
     if (p->is_list) buf_add_byte(&p->text, '[');
-    if (!json_path_select(&c->path, c->root, c->x->scratch, print_match, p))
-        return JSON_PATH_TOO_COSTLY;
+    if (!json__follow(c, print_match, p)) return JSON_PATH_TOO_COSTLY;
     if (p->failed ||
         (p->is_list && p->count > 0 && !json_print_break(&p->text, p->layout, p->level)))
-        return ERR_TOO_LONG;
+        return why_failed(p);
     if (p->is_list) buf_add_byte(&p->text, ']');
     return NULL;
 }
@@ -89,8 +110,10 @@ static bool print_paths(struct json_call *c, const struct get *g, struct printin
     for (uint32_t i = 0; i < g->count; i++, arena_rewind(x->scratch, mark)) {
         buf_add_byte(&p->text, i == 0 ? '{' : ',');
         if (!json__begin(c, x, g->paths[i])) return false;
-        if (!json_print_break(&p->text, p->layout, 1) || !json_print_string(&p->text, c->path_text))
-            return json__refuse(x, ERR_TOO_LONG);
+        if (!json_print_break(&p->text, p->layout, 1) ||
+            !json_print_string(&p->text, c->path_text) ||
+            !may_grow(p, p->text.len + g->layout.space.len))
+            return json__refuse(x, why_failed(p));
         buf_add_byte(&p->text, ':');
         buf_add_bytes(&p->text, g->layout.space);
         if (!print_path(c, p)) return false;
@@ -120,8 +143,12 @@ void json__run_get(struct exec *x)
         return;
     }
     bool is_plain = g.layout.indent.len + g.layout.newline.len + g.layout.space.len == 0;
-    struct printing p = {
-        .text.tag = MEM_EXEC, .layout = is_plain ? NULL : &g.layout, .is_list = !c.path.is_legacy};
+    struct printing p = {.x = x,
+                         .text.tag = MEM_EXEC,
+                         .layout = is_plain ? NULL : &g.layout,
+                         .is_list = !c.path.is_legacy};
+    g.layout.may_grow = may_grow;
+    g.layout.ctx = &p;
     (void)buf_room(&p.text, JSON_PACKED_MAX);
     if (x->argc > 3 && count_path_words(x, &g) > 1 ? print_paths(&c, &g, &p) : print_path(&c, &p))
         reply_bulk(x->reply, buf_bytes(&p.text));
@@ -132,14 +159,15 @@ void json__run_mget(struct exec *x)
 {
     struct json_call c;
     if (!json__begin(&c, x, x->argc - 1)) return;
-    struct printing p = {.text.tag = MEM_EXEC, .is_list = !c.path.is_legacy};
+    struct printing p = {.x = x, .text.tag = MEM_EXEC, .is_list = !c.path.is_legacy};
     struct arena_mark mark = arena_mark(x->scratch);
     reply_array(x->reply, x->argc - 2);
     for (uint32_t i = 1; i + 1 < x->argc; i++) {
         c.root = json_of_record(exec_read(x, x->argv[i]));
+        json__allow_steps(&c);
         if (x->events == NULL) arena_rewind(x->scratch, mark);
         p.text.len = p.count = 0;
-        p.failed = false;
+        p.failed = p.is_refused = false;
         const char *error = c.root != NULL ? print_matches(&c, &p) : NULL;
         if (error != NULL)
             reply_error(x->reply, error);
@@ -274,6 +302,9 @@ static bool reply_fits(const struct json_call *c)
     size_t bytes = 0;
     for (uint32_t i = 0; i < c->count; i++)
         bytes += json_memory(c->matches[i].value);
+    size_t own = c->root != NULL ? json_memory(c->root) : 0;
+    if (bytes > own && !exec_take_memory(c->x, 4 * (bytes - own)))
+        return json__refuse(c->x, ERR_BUDGET);
     return (bytes <= JSON_BYTES_MAX && json_can_allocate(4 * bytes)) ||
            json__refuse(c->x, ERR_TOO_LONG);
 }

@@ -199,7 +199,7 @@ static bool check_triples(struct exec *x, struct json_parsed *parsed)
 {
     static const struct set_options plain;
     struct json_call c;
-    size_t bytes = 0;
+    size_t bytes = 0, copies_bytes = 0;
     for (uint32_t i = 1; i < x->argc; i += 3, parsed++) {
         if (!json__begin(&c, x, i + 1) || !json__parse(x, x->argv[i + 2], parsed) ||
             !json__open(&c, x->argv[i]) || !plan_set(&c, parsed, &plain))
@@ -207,35 +207,38 @@ static bool check_triples(struct exec *x, struct json_parsed *parsed)
         bytes += 2 * (x->argv[i].len + JSON_RECORD_BYTES) + c.effect.len;
         if (c.effect.len == 0) parsed->value = NULL;
         (void)json__give_up(&c);
-        if (!exec_reserve(x, bytes)) return false;
+        copies_bytes += c.copies_bytes;
+        if (!json__check_copies(x, copies_bytes) || !exec_reserve(x, bytes)) return false;
     }
     return true;
 }
 
-/* A path whose parent is missing before the command, or after an earlier triple, is passed over. */
+/* A path whose parent is missing before the command, or after an earlier triple, is passed over. The reply is null then. */
 void json__run_mset(struct exec *x)
 {
     static const struct set_options plain;
     struct reply muted = {.muted = true}, *reply = x->reply;
     struct json_call c;
-    bool ok = true;
+    bool ok = true, is_whole = true;
     if (x->argc % 3 != 1) {
         exec_reply_arity(x);
         return;
     }
     struct json_parsed *parsed = arena_alloc(x->scratch, x->argc / 3 * sizeof *parsed);
     if (!check_triples(x, parsed)) return;
+    exec_meter_end(); /* The same work is done again. */
     exec_log_group_begin(x);
     for (uint32_t i = 1; ok && i < x->argc; i += 3, parsed++) {
-        if (parsed->value == NULL) continue;
         x->reply = &muted;
-        bool planned =
-            json__begin(&c, x, i + 1) && json__open(&c, x->argv[i]) && plan_set(&c, parsed, &plain);
+        bool planned = parsed->value != NULL && json__begin(&c, x, i + 1) &&
+                       json__open(&c, x->argv[i]) && plan_set(&c, parsed, &plain) &&
+                       c.effect.len > 0;
         x->reply = reply;
+        is_whole &= planned;
         ok = !planned || json__commit(&c, "json.mset", 0);
     }
     exec_log_group_end(x);
-    if (ok) reply_ok(x->reply);
+    if (ok) (is_whole ? reply_ok : reply_null)(x->reply);
 }
 
 /* ---- JSON.MERGE, by RFC 7396. Only what the patch names is changed and logged. */

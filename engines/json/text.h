@@ -22,6 +22,9 @@ void json_say_error(struct buf *out, struct bytes text, const struct json_parsed
 
 struct json_layout {
     struct bytes indent, newline, space;
+    /* White space can be any multiple of the value, so it is asked whether the text may grow to so many bytes. It may be NULL. */
+    bool (*may_grow)(void *ctx, size_t bytes);
+    void *ctx;
 };
 /* `layout` NULL: without white space. False: `out` would be longer than JSON_TEXT_MAX, or there is no memory. */
 #define JSON_TEXT_MAX (UINT64_C(2) << 30)

@@ -292,10 +292,10 @@ static bool plan_pop(struct json_call *c, struct json_match *m, const struct upd
     m->edit.verb = EDIT_POP;
     m->edit.from = clamp(u->first, json_count(m->value));
     json_ref element = json_element(m->value, m->edit.from);
-    c->places_bytes += json_memory(element);
-    if (c->places_bytes > 2 * (size_t)JSON_BYTES_MAX ||
+    /* Matches may hold each other, so all but one element can be far more than the document. */
+    if ((m != c->matches && !exec_take_memory(c->x, 3 * json_memory(element))) ||
         !json_can_allocate(3 * json_memory(element)))
-        return json__refuse(c->x, JSON_PATH_TOO_COSTLY);
+        return json__refuse(c->x, ERR_BUDGET);
     json_flatten(&flat, element);
     m->answer = json__keep(c->x, &flat);
     return true;

@@ -76,6 +76,7 @@ static struct value load(struct making *m, const struct column *c, const struct 
                              c->field != NULL ? c->field->name : c->path, m->a.find.dialect,
                              &m->row_arena);
     guard_resume(&m->guard, exit);
+    if (text.data == document_misfit.data) guard_expect(&m->row_arena, PTRDIFF_MAX / 2);
     if (text.data == NULL) return (struct value){0};
     if (c->lowers) {
         m->folded.len = 0;

@@ -11,6 +11,12 @@
 #include "shard/types/hash.h"
 
 #define JOINT 0xff
+/* Matches may hold each other, so a path can select any multiple of a document. These bound what one field takes of it. All fields
+ * together may take DOCUMENT_FIELDS_WORTH times as much. */
+#define FIELD_BYTES_MIN (64u << 10)
+#define FIELD_COPIES_MAX 4u
+#define DOCUMENT_FIELDS_WORTH 4u
+#define SHOWN_FIELDS_WORTH 16u
 
 static const struct bytes absent;
 static const uint8_t misfit_mark[1];
@@ -47,10 +53,33 @@ static struct bytes of_hash(const struct record *r, struct bytes name, struct ar
     return v.len == 0 || v.data == (const uint8_t *)digits ? keep(v, arena) : v;
 }
 
+/* ---- bounds */
+
+/* It depends only on the value, not on how that lies in memory, so all copies of a document are judged alike. */
+static size_t content_bytes(json_ref v)
+{
+    size_t bytes = sizeof(double);
+    if (json_kind(v) == KIND_STRING) bytes += json_string_of(v).len;
+    if (!json_is_container(v)) return bytes;
+    JSON_EACH (it, v)
+        bytes += it.name.len + content_bytes(it.value);
+    return bytes;
+}
+
+/* Is `bytes` more than so many fields may take? *known is 0 at first: the document is measured only if that matters. */
+static bool is_too_much(size_t bytes, size_t fields, json_ref root, size_t *known)
+{
+    if (likely(bytes <= fields * FIELD_BYTES_MIN)) return false;
+    if (*known == 0) *known = content_bytes(root);
+    return bytes > fields * FIELD_COPIES_MAX * *known || bytes > JSON_BYTES_MAX;
+}
+
 /* ---- for an index */
 
 struct gathering {
     const struct field *f;
+    json_ref root;
+    size_t content_bytes;
     struct buf all;
     uint32_t count;
     uint32_t only; /* the one vector that is wanted; UINT32_MAX: all */
@@ -117,17 +146,18 @@ static bool gather(void *ctx, json_ref v, const struct json_trail *trail)
         JSON_EACH (it, v)
             g->misfits = g->misfits || !add_one(g, it.value);
     }
-    g->misfits |= g->all.len > JSON_BYTES_MAX;
+    g->misfits |= is_too_much(g->all.len, 1, g->root, &g->content_bytes);
     return !g->misfits && g->count <= g->only;
 }
 
 static struct bytes of_json(const struct field *f, const struct record *r, uint32_t only,
                             struct arena *arena)
 {
-    struct gathering g = {.f = f, .all.tag = MEM_ENGINE, .only = only};
     json_ref root = json_of_record(r);
+    struct gathering g = {.f = f, .root = root, .all.tag = MEM_ENGINE, .only = only};
     if (root == NULL) return absent;
     bool fits = json_path_select(f->json, root, arena, gather, &g) && !g.misfits;
+    if (!fits) g.all.len = 0;
     struct bytes all = keep_and_free(&g.all, arena);
     if (!fits) return f->is_hidden ? absent : document_misfit;
     return g.count > 0 ? all : absent;
@@ -137,6 +167,20 @@ struct bytes document_field(const struct field *f, const struct record *r, struc
 {
     if (f->json != NULL) return of_json(f, r, UINT32_MAX, arena);
     return r != NULL && record_type(r) == VALUE_HASH ? of_hash(r, f->path, arena) : absent;
+}
+
+void document_fields(const struct definition *d, const struct record *r, struct arena *arena,
+                     struct bytes *out)
+{
+    size_t bytes = 0, content = 0;
+    bool is_full = false;
+    for (uint32_t i = 0; i < d->fields_count; i++) {
+        const struct field *f = &d->fields[i];
+        out[i] = !is_full ? document_field(f, r, arena) : f->is_hidden ? absent : document_misfit;
+        if (f->json == NULL || out[i].len == 0) continue;
+        is_full =
+            is_too_much(bytes += out[i].len, DOCUMENT_FIELDS_WORTH, json_of_record(r), &content);
+    }
 }
 
 struct bytes document_vector(const struct field *f, const struct record *r, uint32_t which,
@@ -166,6 +210,8 @@ bool document_next(const struct field *f, struct bytes *rest, struct bytes *one)
 /* ---- for replies */
 
 struct showing {
+    json_ref root;
+    size_t content_bytes;
     struct buf text;
     uint32_t count;
     bool as_list;
@@ -188,6 +234,8 @@ static bool show_match(void *ctx, json_ref v, const struct json_trail *trail)
         buf_add_bytes(&s->text, json_string_of(v));
     else
         buf_add_byte(&s->text, *v == TAG_TRUE ? '1' : '0');
+    s->failed |=
+        s->count > 1 && is_too_much(s->text.len, SHOWN_FIELDS_WORTH, s->root, &s->content_bytes);
     return s->as_list && !s->failed;
 }
 
@@ -195,10 +243,15 @@ static struct bytes show_json(json_ref root, const struct json_path *path, struc
                               struct arena *arena)
 {
     s.text.tag = MEM_ENGINE;
-    bool whole = root != NULL && json_path_select(path, root, arena, show_match, &s) && !s.failed;
+    s.root = root;
+    if (root == NULL) return absent;
+    if (!json_path_select(path, root, arena, show_match, &s) || s.failed) {
+        buf_free(&s.text);
+        return document_misfit;
+    }
     if (s.as_list) buf_add_byte(&s.text, ']');
     struct bytes text = keep_and_free(&s.text, arena);
-    return whole && s.count > 0 ? text : absent;
+    return s.count > 0 ? text : absent;
 }
 
 struct bytes document_show(const struct definition *d, const struct record *r, struct bytes name,

@@ -15,6 +15,9 @@ bool document_fits(const struct definition *d, const struct record *r);
 struct bytes document_field(const struct field *f, const struct record *r, struct arena *arena);
 /* What a field gives that holds the wrong type of JSON value. */
 extern const struct bytes document_misfit;
+/* The same for all fields of a definition. Those after the ones that take too much together are misfits. */
+void document_fields(const struct definition *d, const struct record *r, struct arena *arena,
+                     struct bytes *out);
 /* A field of JSON may have several values. Takes the next one off `rest`. False: there is no more. */
 bool document_next(const struct field *f, struct bytes *rest, struct bytes *one);
 /* One of its vectors alone, which costs only that one. */
@@ -23,7 +26,10 @@ struct bytes document_vector(const struct field *f, const struct record *r, uint
 
 /* ---- Values as replies show them. */
 
-/* `name`: of a field of d (which may be NULL), of the hash, or a JSONPath. From dialect 3 on, JSON gives an array of all matches. */
+/* `name`: of a field of d (which may be NULL), of the hash, or a JSONPath. From dialect 3 on, JSON gives an array of all matches.
+ * Returns document_misfit if the path is too costly, which DOCUMENT_TOO_COSTLY says to a client. */
+#define DOCUMENT_TOO_COSTLY                                                                        \
+    "ERR a path takes too many steps, or selects far more than its document holds: use fewer `..`"
 struct bytes document_show(const struct definition *d, const struct record *r, struct bytes name,
                            uint32_t dialect, struct arena *arena);
 /* Every field of a hash; or the whole of a JSON document, named `$`. */

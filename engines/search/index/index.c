@@ -43,8 +43,7 @@ void values_read(struct values *v, const struct definition *def, const struct re
 {
     values_room(v, def->fields_count);
     arena_rewind(&v->arena, arena_start);
-    for (uint32_t i = 0; i < def->fields_count; i++)
-        v->v[i] = document_field(&def->fields[i], r, &v->arena);
+    document_fields(def, r, &v->arena, v->v);
 }
 
 bool read_place(struct bytes text, double *longitude, double *latitude)
@@ -418,7 +417,8 @@ static bool put_value(struct index *ix, uint32_t i, const struct doc *doc, struc
     struct putting p = {.why = NULL};
     *why_out = NULL;
     if (all.data == document_misfit.data) {
-        *why_out = "it has another type of JSON value";
+        *why_out = "it has another type of JSON value, or the paths select far more than the "
+                   "document holds";
         return f->unindexed;
     }
     for (struct bytes rest = all, v; document_next(f, &rest, &v); p.which++) {
@@ -670,7 +670,7 @@ static struct value value_of(const struct definition *d, const struct record *r,
 {
     if (bytes_is(name, "__key")) return value_text(scope_remove(d->scope, record_key(r)));
     struct bytes v = document_show(NULL, r, name, 2, arena);
-    return v.data != NULL ? value_text(v) : (struct value){0};
+    return v.data != NULL && v.data != document_misfit.data ? value_text(v) : (struct value){0};
 }
 
 bool index_wants(struct index *ix, uint8_t db, const struct record *r)

@@ -182,12 +182,20 @@ static void write_all(struct showing *w, const struct record *r)
 
 static void write_returned(struct showing *w, const struct record *r, struct buf *out)
 {
-    struct args a = w->work->find.returns;
-    for (struct shown s; find_next_shown(&a, &s);) {
+    struct work *work = w->work;
+    struct args a = work->find.returns;
+    struct work_memory memory =
+        work_memory_for(work->find.index); /* A field can be named many times. */
+    for (struct shown s; work->why.len == 0 && find_next_shown(&a, &s);) {
+        struct bytes value = document_show(w->def, r, s.name, work->find.dialect, &work->arena);
+        if (value.data == document_misfit.data)
+            buf_addf(&work->why, "%s", DOCUMENT_TOO_COSTLY);
+        else if (!work_memory_resize(&memory, 3 * out->len))
+            buf_addf(&work->why, "%s", ERR_BUDGET);
         write_bytes(out, s.as);
-        write_value(w, s.name,
-                    document_show(w->def, r, s.name, w->work->find.dialect, &w->work->arena), out);
+        write_value(w, s.name, value, out);
     }
+    work_memory_release(&memory);
 }
 
 /* The result is valid until the next call. */
