@@ -203,7 +203,7 @@ static void check_health(struct rl *rl)
 {
     if (rl->store.failed) {
         rl__stop(rl, rl->store.why);
-    } else if (rl->state == RAFT_UNAVAILABLE) {
+    } else if (rl->state == RAFT_UNAVAILABLE && !rl->closing) {
         char why[RAFT_ERRMSG_BUF_SIZE + 64];
         (void)snprintf(why, sizeof why, "libraft gave up: %s", raft_errmsg(&rl->raft));
         rl__stop(rl, why);
