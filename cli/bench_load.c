@@ -12,6 +12,7 @@
 #include "cli/proc.h"
 #include "shard/base/assert.h"
 #include "shard/base/clock.h"
+#include "shard/base/thread.h"
 
 #include <pthread.h>
 #include <sched.h>
@@ -126,7 +127,7 @@ static void pin(struct load_worker *w)
     if (w->plan->cpu < 0) return;
     CPU_ZERO(&set);
     CPU_SET((uint32_t)w->plan->cpu + w->index, &set);
-    if (sched_setaffinity(0, sizeof set, &set) != 0) {
+    if (thread_pin(pthread_self(), &set) != 0) {
         load__fail(w, CLI_FAILED, "cannot run on CPU %u", (unsigned)w->plan->cpu + w->index);
     }
 }
@@ -207,7 +208,7 @@ static void run_threads(struct load_run *run, struct load_thread *threads)
         run->workers[i].index = i;
     }
     for (uint32_t i = 1; i < count; i++) {
-        int failed = pthread_create(&threads[i].id, NULL, run_worker, &threads[i]);
+        int failed = thread_start("bench", run_worker, &threads[i], &threads[i].id);
         assert(failed == 0); /* the others would wait at the barrier for ever */
     }
     run_worker(&threads[0]);

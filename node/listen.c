@@ -164,6 +164,11 @@ bool listen__bind(void)
         if (fd < 0) {
             log_warning("net", "cannot listen on the Unix socket %s{path}: %s{error}",
                         config.unixsocket, strerror(-fd));
+            if (fd == -EPERM && config.unixsocketgroup[0] != 0)
+                log_warning("net",
+                            "unixsocketgroup needs a user who is a member of %s{group}, and under "
+                            "systemd SystemCallFilter=@chown",
+                            config.unixsocketgroup);
             return false;
         }
         doors[doors_count++] = (struct door){.fd = fd, .kind = CONN_UNIX};

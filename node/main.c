@@ -19,6 +19,8 @@
 #include "shard/base/cpu.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
+#include "shard/base/sandbox.h"
+#include "shard/base/thread.h"
 #include "shard/link/link.h"
 #include "shard/rt/cipher.h"
 #include "shard/rt/notify.h"
@@ -56,7 +58,7 @@ static bool choose_cpus(cpu_set_t *cpus)
     if (!asked && (node.shards == 1 || !fills)) return false;
     if (asked && !cpu_parse_list(config.server_cpulist, cpus))
         return false; /* Unreachable: the setting was validated. */
-    if (cpu_may_choose()) return true;
+    if (sandbox_allows(SANDBOX_SCHEDULING)) return true;
     if (asked)
         log_warning(
             "start",
@@ -72,7 +74,7 @@ static void pin(pthread_t thread, uint32_t index, const cpu_set_t *cpus)
     uint32_t seen = 0;
     for (size_t cpu = 0; cpu < CPU_SETSIZE && node.shards <= (uint32_t)CPU_COUNT(cpus); cpu++)
         if (CPU_ISSET(cpu, cpus) && seen++ % node.shards != index) CPU_CLR(cpu, &own);
-    int err = pthread_setaffinity_np(thread, sizeof own, &own);
+    int err = thread_pin(thread, &own);
     if (err != 0)
         log_warning("start", "cannot pin shard %u{shard} to its CPU: %s{error}", index,
                     strerror(err));
@@ -163,7 +165,9 @@ static bool start_shards(cpu_set_t *cpus)
     for (uint32_t i = 0; i < node.shards; i++) {
         starts[i] = (struct worker_start){
             .worker = node.workers[i], .made = &made, .checked = &checked, .go = &go};
-        if (pthread_create(&node.workers[i]->thread, NULL, worker_main, &starts[i]) != 0) {
+        char name[24];
+        (void)snprintf(name, sizeof name, "shard-%u", i);
+        if (thread_start(name, worker_main, &starts[i], &node.workers[i]->thread) != 0) {
             log_warning("start", "cannot create thread %u of %u{shards}", i, node.shards);
             exit(1); /* The started threads would wait at the barrier forever. */
         }
@@ -335,6 +339,7 @@ int main(int argc, char **argv)
 {
     if (argc == 3 && strcmp(argv[1], GUDF_ENGINE_FLAG) == 0) return gudf_engine_main(argv[2]);
     main_thread = pthread_self();
+    sandbox_probe();
     link_stopping = &node.stopping;
     sigset_t signals = block_signals();
     struct buf why;

@@ -539,11 +539,7 @@ void *worker_main(void *arg)
 {
     struct worker_start *s = arg;
     struct worker *w = s->worker;
-    char name[16];
     self = w;
-    (void)snprintf(name, sizeof name, "shard-%u", w->index);
-    log_set_thread(name);
-    (void)pthread_setname_np(pthread_self(), name);
     s->ok = start(w);
     (void)pthread_barrier_wait(s->made);
     (void)pthread_barrier_wait(s->checked);

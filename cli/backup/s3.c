@@ -10,7 +10,7 @@
 #include "cli/backup/store.h"
 #include "shard/base/base64.h"
 #include "shard/base/crc.h"
-#include "shard/base/sha256.h"
+#include "shard/base/sha.h"
 #include "shard/resp/fields.h"
 
 #define TRIES 4u

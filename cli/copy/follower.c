@@ -7,6 +7,7 @@
 #include "cli/copy/definitions.h"
 #include "cli/copy/indexes.h"
 #include "cli/copy/replay.h"
+#include "shard/base/thread.h"
 #include "shard/base/xxh3.h"
 #include "shard/resp/parse.h"
 
@@ -272,7 +273,7 @@ bool follower_start(struct follower *f, const struct target *from)
 {
     (void)pthread_mutex_init(&f->lock, NULL);
     follower_redirect(f, from);
-    return pthread_create(&f->thread, NULL, follow, f) == 0;
+    return thread_start("follower", follow, f, &f->thread) == 0;
 }
 
 void follower_stop(struct follower *f)

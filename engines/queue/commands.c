@@ -1,6 +1,6 @@
 #include "engines/engines.h"
 #include "engines/queue/dead_letters.h"
-#include "shard/base/sha256.h"
+#include "shard/base/sha.h"
 #include "shard/cmd/stream_args.h"
 
 /* ---- CREATE, DROP */

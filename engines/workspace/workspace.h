@@ -5,7 +5,7 @@
 #include <stdatomic.h>
 
 #include "shard/base/scope.h"
-#include "shard/base/sha256.h"
+#include "shard/base/sha.h"
 #include "shard/engine.h"
 
 #define WORKSPACE_NAME_MAX 64u

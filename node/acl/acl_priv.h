@@ -7,7 +7,7 @@
 #include "node/admin/categories.h"
 #include "shard/base/limits.h"
 #include "shard/base/scope.h"
-#include "shard/base/sha256.h"
+#include "shard/base/sha.h"
 
 /* ---- list.c: tagged strings packed into one buffer, which is copied and freed as a whole */
 

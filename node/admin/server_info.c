@@ -33,7 +33,7 @@ void server_info(struct info_writer *w, const struct info_sums *t)
     info_str(w, "monotonic_clock", "POSIX clock_gettime");
     info_str(w, "gcc_version", __VERSION__);
     info_i64(w, "process_id", getpid());
-    info_str(w, "process_supervised", "no");
+    info_str(w, "process_supervised", config_supervisor() != NULL ? config_supervisor() : "no");
     info_str(w, "run_id", node.run_id);
     info_u64(w, "tcp_port", config.port != 0 ? config.port : config.tls_port);
     info_i64(w, "server_time_usec", now_us);

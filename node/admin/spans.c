@@ -15,6 +15,7 @@
 #include "shard/base/log.h"
 #include "shard/base/num.h"
 #include "shard/base/rng.h"
+#include "shard/base/thread.h"
 #include "shard/link/link.h"
 #include "shard/resp/fields.h"
 #include "shard/resp/to_json.h"
@@ -317,7 +318,6 @@ static int64_t pause_and_count(int64_t ms)
 static void *run_exporter(void *unused)
 {
     struct exporter x = {.pause_ms = PAUSE_MS};
-    log_set_thread("otel");
     rng_secret(&x.salt, sizeof x.salt);
     (void)parse_endpoint(bytes_of(spans_opts.endpoint), &x.endpoint);
     for (int64_t count; (count = pause_and_count(x.pause_ms)) >= 0;) {
@@ -343,7 +343,7 @@ void spans_start(void)
     if (spans_opts.endpoint[0] == 0) return;
     queue.ring = mem_alloc(MEM_NODE, QUEUE_SPANS * sizeof *queue.ring);
     set_running(true);
-    int error = pthread_create(&queue.thread, NULL, run_exporter, NULL);
+    int error = thread_start("otel", run_exporter, NULL, &queue.thread);
     if (error == 0) return;
     set_running(false);
     mem_free(MEM_NODE, queue.ring, QUEUE_SPANS * sizeof *queue.ring);

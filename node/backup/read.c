@@ -7,8 +7,8 @@
 #include "node/config/config.h"
 #include "node/persistence/late_log.h"
 #include "node/persistence/notes.h"
-#include "shard/base/cpu.h"
 #include "shard/base/log.h"
+#include "shard/base/thread.h"
 #include "shard/rt/inbox.h"
 
 #define REPLY_BYTES (1u << 20) /* A reply ends with the frame that reaches this size. */
@@ -74,17 +74,7 @@ static void release_log(void)
 
 /* ---- Serving one BACKUP.READ request. */
 
-static bool may_schedule; /* It is set at startup. */
-
 static uint64_t polite_until_ns; /* Only the reader thread uses it. */
-
-/* A SCHED_BATCH thread preempts nobody when it wakes, and keeps its share of a busy CPU. */
-static void take_place(void)
-{
-    if (!may_schedule) return;
-    cpu_unpin_thread();
-    (void)sched_setscheduler(0, SCHED_BATCH, &(struct sched_param){0});
-}
 
 /* Lets a shard that has woken on this CPU run first: Linux would make it wait for the end of the
  * reader's time slice. On a CPU that is never idle, yielding without end would stop the backup. */
@@ -123,8 +113,6 @@ static struct {
 static void *reader_main(void *unused)
 {
     (void)unused;
-    log_set_thread("backup");
-    take_place();
     for (;;) {
         (void)pthread_mutex_lock(&reader.lock);
         while (reader.first == NULL)
@@ -140,12 +128,10 @@ static void *reader_main(void *unused)
 /* Returns false if the thread cannot be started. */
 static bool give_to_reader(struct job *j)
 {
-    pthread_t thread;
     (void)pthread_mutex_lock(&reader.lock);
-    if (!reader.runs && pthread_create(&thread, NULL, reader_main, NULL) == 0) {
-        (void)pthread_detach(thread);
-        reader.runs = true;
-    }
+    reader.runs =
+        reader.runs || thread_start_with("backup", reader_main, NULL, NULL,
+                                         (struct thread_opts){.priority = THREAD_BATCH}) == 0;
     bool runs = reader.runs;
     struct job **link = &reader.first;
     while (*link != NULL)
@@ -264,7 +250,6 @@ static bool has_work(const struct worker *w)
 
 static bool init(void)
 {
-    may_schedule = cpu_may_choose();
     notes_load(node.dir);
     if (!config.cluster_enabled && note_get(NOTE_COPIED) == INT64_MAX)
         /* A restart interrupted the copy of another node's data, and outside a cluster that copy

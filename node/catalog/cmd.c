@@ -1,7 +1,7 @@
 /* node/catalog/cmd.c: CLUSTER DEFINITIONS and CLUSTER ROTATESECRET. They begin on the
  * connection's worker; the functions that take a `struct plan` run on worker 0. */
 #include "node/catalog/catalog_priv.h"
-#include "shard/base/sha256.h"
+#include "shard/base/sha.h"
 
 /* ---- CLUSTER DEFINITIONS LOCAL: the fingerprints that `moonctl cluster upgrade finish`
  * compares between nodes. */

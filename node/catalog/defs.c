@@ -7,7 +7,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/crc.h"
-#include "shard/base/sha256.h"
+#include "shard/base/sha.h"
 
 /* A key has this many hex digits of the name's hash, so that any name fits. */
 #define DIGEST_DIGITS 32u

@@ -15,7 +15,7 @@
 #include "node/catalog/catalog_priv.h"
 #include "node/config/config_priv.h"
 #include "shard/base/log.h"
-#include "shard/base/sha256.h"
+#include "shard/base/sha.h"
 #include "shard/base/text_file.h"
 #include "shard/resp/fields.h"
 

@@ -7,7 +7,7 @@
  * restart. */
 #include "node/catalog/catalog_priv.h"
 #include "shard/base/log.h"
-#include "shard/base/sha256.h"
+#include "shard/base/sha.h"
 #include "shard/resp/fields.h"
 
 enum { NEW_HASH = 1, OLD_HASHES, AWAITED };

@@ -10,7 +10,7 @@
 #include "node/cluster/bus.h"
 #include "node/replication/options.h"
 #include "shard/base/rng.h"
-#include "shard/base/sha256.h"
+#include "shard/base/sha.h"
 
 #define SECRET_BYTES 32u
 

@@ -5,7 +5,7 @@
 #include "node/catalog/catalog_priv.h"
 #include "node/dispatch/barrier.h"
 #include "shard/base/log.h"
-#include "shard/base/sha256.h"
+#include "shard/base/sha.h"
 
 static void add_user(void *list, const struct bytes *words, uint32_t count)
 {

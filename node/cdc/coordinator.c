@@ -16,7 +16,7 @@
 #include "node/cluster/cluster.h"
 #include "node/cluster/links.h"
 #include "node/push.h"
-#include "shard/base/cpu.h"
+#include "shard/base/thread.h"
 #include "shard/resp/fields.h"
 #include "shard/rt/sock.h"
 
@@ -430,7 +430,6 @@ static void *coordinate(void *job_)
     uint64_t begin_ms = mono_ms(), calm_ms = begin_ms;
     uint32_t dropped = 0;
     int64_t block_ms = job->rq.block_ms;
-    cpu_unpin_thread();
     for (;;) {
         run_round(&r, &dropped);
         uint64_t now_ms = mono_ms();
@@ -451,11 +450,7 @@ static void *coordinate(void *job_)
 
 void cdc_coordinate(struct cdc_job *job)
 {
-    pthread_t thread;
-    if (pthread_create(&thread, NULL, coordinate, job) == 0) {
-        (void)pthread_detach(thread);
-        return;
-    }
+    if (thread_start("cdc-cluster", coordinate, job, NULL) == 0) return;
     job->error =
         "ERR cannot start a thread for this request: try again, or raise the limit of processes";
     cdc_job_return(job);

@@ -3,7 +3,6 @@
  * less often. Writes therefore pay nothing for it, and events come in batches. */
 #include "node/cdc/reader.h"
 
-#include <sched.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -15,6 +14,7 @@
 #include "node/persistence/renames.h"
 #include "node/push.h"
 #include "shard/base/log.h"
+#include "shard/base/thread.h"
 #include "shard/exec/replay.h"
 
 #define POLL_MIN_MS 1u
@@ -272,12 +272,6 @@ static struct cdc_job *wait_for_jobs(uint64_t ms)
 
 static void *read_for_ever(void *unused)
 {
-    /* Use all CPUs of the process, not just that of the shard that started this thread. */
-    cpu_set_t cpus;
-    if (sched_getaffinity(getpid(), sizeof cpus, &cpus) == 0)
-        (void)sched_setaffinity(0, sizeof cpus, &cpus);
-    log_set_thread("cdc");
-    (void)pthread_setname_np(pthread_self(), "moon-cdc");
     for (uint64_t sleep_ms = 0;;) {
         struct cdc_job *fresh = wait_for_jobs(sleep_ms);
         (void)pthread_mutex_lock(&reader.lock);
@@ -307,10 +301,8 @@ const char *cdc_reader_start(struct worker *w)
         shared.listener.ctx = &w->shard;
         shared.safe_lsn = journal_safe_lsn(w->shard.journal);
     }
-    pthread_t thread;
     (void)pthread_mutex_lock(&shared.lock);
-    shared.started = shared.started || (pthread_create(&thread, NULL, read_for_ever, NULL) == 0 &&
-                                        pthread_detach(thread) == 0);
+    shared.started = shared.started || thread_start("cdc", read_for_ever, NULL, NULL) == 0;
     if (shared.started) shared.set = node.journal_set;
     (void)pthread_mutex_unlock(&shared.lock);
     return shared.set != NULL

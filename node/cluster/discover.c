@@ -7,6 +7,7 @@
 #include "cluster/membership/membership.h"
 #include "node/cluster/cluster_priv.h"
 #include "shard/base/log.h"
+#include "shard/base/thread.h"
 #include "shard/rt/sock.h"
 
 #define EAGER_ROUNDS 40u /* This many rounds after startup come every EAGER_MS. */
@@ -86,7 +87,6 @@ static bool add_lost_nodes(struct loop *l)
 
 static void begin_round(struct loop *l)
 {
-    pthread_t thread;
     lookups.next_ms = loop_now_ms(l) + (lookups.rounds++ < EAGER_ROUNDS ? EAGER_MS : ROUND_MS);
     lookups.count = 0;
     bool needs_seeds = add_lost_nodes(l) || topology_nodes(ctl_topology(loop_ctl(l))) == 1;
@@ -97,10 +97,7 @@ static void begin_round(struct loop *l)
     }
     if (lookups.count == 0) return;
     atomic_store(&lookups.state, RESOLVING);
-    if (pthread_create(&thread, NULL, resolve_all, NULL) == 0)
-        (void)pthread_detach(thread);
-    else
-        atomic_store(&lookups.state, IDLE);
+    if (thread_start("resolver", resolve_all, NULL, NULL) != 0) atomic_store(&lookups.state, IDLE);
 }
 
 /* Dials a resolved address. An announced host name may be meant for clients and lead elsewhere,

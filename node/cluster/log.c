@@ -9,7 +9,6 @@
 
 #include <semaphore.h>
 #include <stdio.h>
-#include <sys/resource.h>
 #include <unistd.h>
 
 #include "cluster/membership/membership.h"
@@ -18,10 +17,8 @@
 #include "node/cluster/handover.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch.h"
-#include "shard/base/cpu.h"
 #include "shard/base/log.h"
-
-#define CTL_NICE (-5)
+#include "shard/base/thread.h"
 
 static char dir[sizeof node.dir + 8];
 static struct ctl *solo; /* The log without cluster mode; worker 0 owns it. */
@@ -58,17 +55,6 @@ static const struct loop_part *const loop_parts[] = {
 #undef LOOP_PART
 };
 
-/* Lets this thread run on any CPU of the process, not just that of the shard that created it,
- * and raises its priority above the shards. Either may fail without harm. */
-static void take_place(void)
-{
-    cpu_set_t usable;
-    if (!cpu_may_choose()) return;
-    if (sched_getaffinity(getpid(), sizeof usable, &usable) == 0)
-        (void)pthread_setaffinity_np(pthread_self(), sizeof usable, &usable);
-    (void)setpriority(PRIO_PROCESS, (id_t)gettid(), CTL_NICE);
-}
-
 static struct ctl_opts log_opts(void)
 {
     struct ctl_opts o = {.dir = dir, .clock = &clock_real, .on_map = cluster__on_map};
@@ -89,9 +75,6 @@ static void *ctl_main(void *arg)
                              .parts = loop_parts,
                              .parts_count = COUNT_OF(loop_parts)};
     struct loop *l = NULL;
-    log_set_thread("ctl");
-    (void)pthread_setname_np(pthread_self(), "ctl");
-    take_place();
     control.rc = loop_open(&opts, &l, control.why, sizeof control.why);
     struct membership_settings settings = membership_settings();
     if (control.rc == RC_OK) membership_configure(l, &settings);
@@ -108,7 +91,8 @@ static enum rc open_thread(char *why, size_t why_bytes)
     struct bus_opts bus;
     if (!cluster_bus_settings(&bus, why, why_bytes)) return RC_INVALID;
     (void)sem_init(&control.started, 0, 0);
-    if (pthread_create(&control.thread, NULL, ctl_main, &bus) != 0) {
+    if (thread_start_with("ctl", ctl_main, &bus, &control.thread,
+                          (struct thread_opts){.priority = THREAD_URGENT}) != 0) {
         (void)snprintf(why, why_bytes, "cannot create its thread");
         return RC_NOMEM;
     }

@@ -84,6 +84,8 @@ uint32_t config_fit_clients(uint32_t want);
  * and remedy of each fault. With `daemonize yes` it returns in a child process. --help,
  * --version and --check-config print their answer and exit. */
 MUST_CHECK bool config_load(int argc, char **argv, struct buf *why);
+/* Returns "systemd" or "upstart" if that service manager supervises the node, or NULL. */
+const char *config_supervisor(void);
 /* Writes the warnings gathered during loading to the server log, which must be open by now. */
 void config_log_warnings(void);
 

@@ -9,6 +9,7 @@
 
 #include "node/config/config_priv.h"
 #include "node/node.h"
+#include "shard/base/sandbox.h"
 
 static void add_quoted(struct buf *out, struct bytes text)
 {
@@ -156,14 +157,13 @@ static bool sync_dir_of(const char *path)
     return ok;
 }
 
-/* Gives the new file the owner of the old one. Only root tries to change the user, because the
- * seccomp filter of a service may kill the process for it. */
+/* Gives the new file the owner of the old one, where that is allowed. */
 static void give_owner(int fd, const struct stat *was)
 {
     struct stat is;
     if (fstat(fd, &is) != 0 || (is.st_uid == was->st_uid && is.st_gid == was->st_gid)) return;
-    if (is.st_uid != was->st_uid && geteuid() != 0) return;
-    bool owned = fchown(fd, was->st_uid, was->st_gid) == 0;
+    bool owned = sandbox_allows(SANDBOX_CHOWN) &&
+                 fchownat(fd, "", was->st_uid, was->st_gid, AT_EMPTY_PATH) == 0;
     (void)owned; /* If that is refused, the file stays ours. */
 }
 

@@ -15,17 +15,17 @@ NAMES(supervised_names, {"upstart", BY_UPSTART}, {"systemd", BY_SYSTEMD}, {"auto
 /* merge.c applies the profile by its name, so the values do not matter. */
 NAMES(profile_names, {"none", 0}, {"standalone", 0});
 
-static bool is_supervised(void)
+const char *config_supervisor(void)
 {
-    bool upstart = supervised & BY_UPSTART && getenv("UPSTART_JOB") != NULL;
-    return upstart || (supervised & BY_SYSTEMD && getenv("NOTIFY_SOCKET") != NULL);
+    if (supervised & BY_UPSTART && getenv("UPSTART_JOB") != NULL) return "upstart";
+    return supervised & BY_SYSTEMD && getenv("NOTIFY_SOCKET") != NULL ? "systemd" : NULL;
 }
 
 /* Like redis-server, Moon does not daemonize under a supervisor. Nor does it daemonize as
  * process 1, because the parent's exit would end the container. */
 void config__settle_background(void)
 {
-    if (!config.daemonize || is_supervised()) return;
+    if (!config.daemonize || config_supervisor() != NULL) return;
     if (getpid() == 1)
         config__warn("'daemonize yes' has no effect: the container would end");
     else

@@ -9,7 +9,7 @@
 #include "node/http/commands.h"
 #include "node/http/http.h"
 #include "node/http/request.h"
-#include "shard/base/sha256.h"
+#include "shard/base/sha.h"
 #include "shard/link/link.h"
 #include "shard/resp/fields.h"
 #include "shard/resp/to_json.h"

@@ -14,6 +14,7 @@
 #include "node/http/child.h"
 #include "node/node.h"
 #include "shard/base/log.h"
+#include "shard/base/thread.h"
 #include "shard/rt/sock.h"
 
 enum { PLACE = 1, BACKUP = 2, NODE = 4, ASKS = 8, ONLY_READS = 16 };
@@ -248,7 +249,7 @@ static void start_change(struct exchange *x, struct child *c, const struct actio
     pthread_mutex_lock(&lock);
     bool busy = current != NULL && !child_has_ended(current);
     if (!busy) forget_current();
-    int error = busy ? 0 : pthread_create(&current_thread, NULL, run_change, c);
+    int error = busy ? 0 : thread_start("operation", run_change, c, &current_thread);
     if (!busy && error == 0) add_answer(x, current = c);
     pthread_mutex_unlock(&lock);
     if (busy || error != 0) child_free(c);

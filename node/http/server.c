@@ -11,6 +11,7 @@
 #include "node/config/tls.h"
 #include "shard/base/hash.h"
 #include "shard/base/log.h"
+#include "shard/base/thread.h"
 #include "shard/rt/sock.h"
 #include "shard/rt/tls.h"
 
@@ -190,12 +191,9 @@ static bool start_connection(int fd)
         s->tls = tls_new(server.certificate, true);
         if (s->tls == NULL) return false;
     }
-    pthread_attr_t attributes;
-    (void)pthread_attr_init(&attributes);
-    (void)pthread_attr_setstacksize(&attributes, STACK_BYTES);
     atomic_store(&c->busy, true);
-    c->joinable = pthread_create(&c->thread, &attributes, serve_connection, c) == 0;
-    (void)pthread_attr_destroy(&attributes);
+    c->joinable = thread_start_with("admin", serve_connection, c, &c->thread,
+                                    (struct thread_opts){.stack_bytes = STACK_BYTES}) == 0;
     if (c->joinable) return true;
     atomic_store(&c->busy, false);
     tls_free(s->tls);
@@ -219,8 +217,6 @@ static void accept_one(int listener)
 static void *accept_connections(void *unused)
 {
     (void)unused;
-    log_set_thread("admin");
-    (void)pthread_setname_np(pthread_self(), "moon-admin");
     struct pollfd *stop = &server.listeners[server.listener_count];
     *stop = (struct pollfd){.fd = server.stop[0], .events = POLLIN};
     while (stop->revents == 0) {
@@ -295,7 +291,7 @@ void http_start(void)
     if (server.listener_count == 0) return;
     json_object_seed(0); /* This must happen before several threads use the library. */
     int error = -sock_pair(server.stop);
-    if (error == 0) error = pthread_create(&server.thread, NULL, accept_connections, NULL);
+    if (error == 0) error = thread_start("admin", accept_connections, NULL, &server.thread);
     server.runs = error == 0;
     if (server.runs) return;
     log_warning("admin", "the admin port is closed: its thread did not start: %s{error}",

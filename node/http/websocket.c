@@ -4,7 +4,6 @@
 #include "node/http/http_priv.h"
 
 #include <ctype.h>
-#include <openssl/sha.h>
 #include <stdio.h>
 
 #include "node/http/frame.h"
@@ -246,10 +245,10 @@ static bool upgrade(struct exchange *x)
                             "A WebSocket needs GET, HTTP/1.1, Connection: Upgrade and a "
                             "Sec-WebSocket-Key of 16 bytes in base64.");
     char challenge[64];
-    uint8_t digest[SHA_DIGEST_LENGTH];
+    uint8_t digest[SHA1_BYTES];
     (void)snprintf(challenge, sizeof challenge, "%.24s258EAFA5-E914-47DA-95CA-C5AB0DC85B11",
                    (const char *)key.data);
-    (void)SHA1((const uint8_t *)challenge, strlen(challenge), digest);
+    sha1(bytes_of(challenge), digest);
     buf_addf(&x->headers, "Connection: Upgrade\r\nSec-WebSocket-Accept: ");
     base64_encode(&x->headers, bytes_view(digest, sizeof digest));
     buf_addf(&x->headers, "\r\n");

@@ -9,7 +9,6 @@
 #include "node/cdc/cdc.h"
 #include "node/cluster/links.h"
 #include "node/migration/export.h"
-#include "shard/base/cpu.h"
 #include "shard/base/log.h"
 #include "shard/link/link.h"
 #include "shard/resp/fields.h"
@@ -309,7 +308,6 @@ void *export__drive(void *unused)
     assert(slot_export.stage == EXPORT_CONNECTS);
     const struct topo_migration *m = slot_export.migration;
     struct driver d = {.migration = m, .id = topo_id_hex(m->id), .version = m->changed};
-    cpu_unpin_thread();
     (void)sem_init(&d.answered, 0, 0);
     link_init(&d.link, PATIENCE_MS);
     d.link.interrupted = &slot_export.interrupted;

@@ -8,6 +8,7 @@
 #include "engines/temporal/temporal.h"
 #include "node/persistence/saving.h"
 #include "shard/base/planted.h"
+#include "shard/base/thread.h"
 #include "shard/exec/engines.h"
 
 #define WALK_US 300u
@@ -174,7 +175,7 @@ static void start(const struct migration_worker *s)
     e->sent_bytes = e->pause_ms = 0;
     e->planned = m->planned;
     e->stage = EXPORT_CONNECTS;
-    if (pthread_create(&e->thread, NULL, export__drive, NULL) == 0) return;
+    if (thread_start("migration", export__drive, NULL, &e->thread) == 0) return;
     slotmap_release(e->map);
     e->stage = EXPORT_IDLE;
 }

@@ -10,6 +10,7 @@
 #include "node/config/config.h"
 #include "node/conn.h"
 #include "node/worker.h"
+#include "shard/base/thread.h"
 #include "shard/rt/inbox.h"
 #include "shard/rt/sock.h"
 
@@ -97,7 +98,7 @@ static void begin(struct worker *w, struct everywhere *ask, void *arg)
     j->ask = ask;
     if (work->count == AT_ONCE_MAX)
         j->error = "ERR too many MIGRATE commands are in progress; try again";
-    else if (!connect_here(w, j) || pthread_create(&j->thread, NULL, run, j) != 0)
+    else if (!connect_here(w, j) || thread_start("migrate", run, j, &j->thread) != 0)
         j->error = "ERR cannot start a thread or connection for MIGRATE: try again, or raise the "
                    "limits of processes and open files";
     if (j->error == NULL) {

@@ -17,6 +17,7 @@
 #include "node/persistence/late_log.h"
 #include "node/persistence/saving.h"
 #include "shard/base/log.h"
+#include "shard/base/thread.h"
 #include "shard/exec/engines.h"
 #include "shard/script/script.h"
 #include "shard/snapshot/checkpoint.h"
@@ -109,7 +110,6 @@ static enum rc commit(struct io *io)
 static void *finish(void *arg)
 {
     enum rc rc = (enum rc)atomic_load(&run.rc);
-    log_set_thread("checkpoint");
     if (rc == RC_OK) {
         rc = commit(arg);
     } else {
@@ -126,13 +126,9 @@ static void *finish(void *arg)
 static void on_over(struct snap_checkpoint *c, enum rc rc)
 {
     uint32_t none = RC_OK;
-    pthread_t thread;
     if (rc != RC_OK) (void)atomic_compare_exchange_strong(&run.rc, &none, (uint32_t)rc);
     if (atomic_fetch_sub(&run.left, 1) > 1) return;
-    if (pthread_create(&thread, NULL, finish, c->shard->io) == 0)
-        (void)pthread_detach(thread);
-    else
-        (void)finish(c->shard->io);
+    if (thread_start("checkpoint", finish, c->shard->io, NULL) != 0) (void)finish(c->shard->io);
 }
 
 /* ---- step 1: begin, with all shards paused */
@@ -218,7 +214,6 @@ static bool is_due(void)
 
 static void *prune(void *io)
 {
-    log_set_thread("prune");
     journal_set_prune(node.journal_set, io);
     atomic_store(&run.prunes, false);
     return NULL;
@@ -228,7 +223,6 @@ static void *prune(void *io)
  * log-retention was lowered. */
 static void prune_if_due(struct worker *w)
 {
-    pthread_t thread;
     uint32_t keep_s = checkpoint_opts.retention_s;
     bool due = keep_s < atomic_load(&run.kept_s) || (keep_s > 0 && mono_ms() >= run.prune_ms);
     if (!due || w->shard.journal == NULL || saving_now() != NULL || atomic_load(&run.prunes))
@@ -237,10 +231,7 @@ static void prune_if_due(struct worker *w)
     run.prune_ms = mono_ms() + PRUNE_MS;
     journal_set_keep(node.journal_set, keep_s);
     atomic_store(&run.prunes, true);
-    if (pthread_create(&thread, NULL, prune, w->shard.io) == 0)
-        (void)pthread_detach(thread);
-    else
-        atomic_store(&run.prunes, false);
+    if (thread_start("prune", prune, w->shard.io, NULL) != 0) atomic_store(&run.prunes, false);
 }
 
 static void cron(struct worker *w, int64_t now_ms)

@@ -28,9 +28,9 @@
 #include "node/persistence/dump_record.h"
 #include "node/persistence/saving.h"
 #include "node/text.h"
-#include "shard/base/cpu.h"
 #include "shard/base/crc.h"
 #include "shard/base/log.h"
+#include "shard/base/thread.h"
 #include "shard/rdb/rdb.h"
 #include "shard/script/script.h"
 #include "shard/snapshot/dump.h"
@@ -256,7 +256,6 @@ static void *write_file(void *arg)
 {
     (void)arg;
     struct file f = {.fd = -1};
-    log_set_thread("dump");
     (void)snprintf(f.path, sizeof f.path, "temp-%d.rdb", (int)getpid());
     f.fd = open(f.path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0644);
     int err = f.fd < 0 ? errno : dump_file_begin(&f.out, f.fd);
@@ -279,8 +278,6 @@ static void *write_to_sink(void *arg)
 {
     (void)arg;
     struct file f = {.fd = -1};
-    log_set_thread("dump");
-    cpu_unpin_thread();
     write_all(&f);
     run.sink->end(f.err == 0);
     saving_over();
@@ -297,7 +294,6 @@ static bool is_data(uint8_t db, const struct record *r)
 
 static enum rc begin_walks(struct worker *leader)
 {
-    pthread_t thread;
     run.tail = &run.head;
     run.key = NULL;
     run.left = node.shards;
@@ -321,9 +317,8 @@ static enum rc begin_walks(struct worker *leader)
     }
     /* The scans have begun and only this thread can finish the dump, so failing to create it is
      * fatal. */
-    int err = pthread_create(&thread, NULL, run.sink != NULL ? write_to_sink : write_file, NULL);
+    int err = thread_start("dump", run.sink != NULL ? write_to_sink : write_file, NULL, NULL);
     assert(err == 0);
-    (void)pthread_detach(thread);
     return RC_OK;
 }
 

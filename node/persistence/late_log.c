@@ -12,6 +12,7 @@
 #include "node/persistence/saving.h"
 #include "node/worker_priv.h"
 #include "shard/base/log.h"
+#include "shard/base/thread.h"
 #include "shard/journal/checkpoint.h"
 
 #define AGAIN_MS 30000
@@ -58,7 +59,6 @@ static void *open_set(void *io)
     struct journal_opts opts = node_journal_opts(false);
     struct buf why;
     buf_init(&why, MEM_NODE);
-    log_set_thread("late-log");
     enum rc rc = journal_set_open(&opts, io, &late.set, &why);
     if (rc == RC_OK) {
         rc = journal_set_start_beside(late.set, &why);
@@ -78,12 +78,9 @@ static void *open_set(void *io)
 
 void late_log_open(void)
 {
-    pthread_t thread;
     if (atomic_load(&late.stage) != LATE_NONE || mono_ms() < late.not_before_ms) return;
     atomic_store(&late.stage, LATE_OPENS);
-    if (pthread_create(&thread, NULL, open_set, node.workers[0]->shard.io) == 0)
-        (void)pthread_detach(thread);
-    else
+    if (thread_start("late-log", open_set, node.workers[0]->shard.io, NULL) != 0)
         atomic_store(&late.stage, LATE_NONE);
 }
 
@@ -176,7 +173,6 @@ static void *close_set(void *io)
 {
     struct buf why;
     buf_init(&why, MEM_NODE);
-    log_set_thread("late-log");
     FOR_PARTS(p, release_log)
     p->release_log();
     enum rc rc = RC_OK;
@@ -204,7 +200,6 @@ static bool all_ended(void)
 
 void late_log_end(struct worker *w)
 {
-    pthread_t thread;
     uint32_t stage = atomic_load(&late.stage);
     if (config.appendonly && stage < LATE_ENDS) {
         late.saved = false; /* `appendonly` is on again, so an earlier dump no longer counts. */
@@ -212,9 +207,7 @@ void late_log_end(struct worker *w)
     }
     if (stage == LATE_ENDS && all_ended()) {
         atomic_store(&late.stage, LATE_CLOSES);
-        if (pthread_create(&thread, NULL, close_set, w->shard.io) == 0)
-            (void)pthread_detach(thread);
-        else
+        if (thread_start("late-log", close_set, w->shard.io, NULL) != 0)
             atomic_store(&late.stage, LATE_ENDS);
     }
     if (stage > LATE_COUNTS || mono_ms() < late.not_before_ms || node.journal_set == NULL) return;

@@ -7,9 +7,9 @@
 #include <unistd.h>
 
 #include "node/node.h"
-#include "shard/base/cpu.h"
 #include "shard/base/log.h"
 #include "shard/base/text_file.h"
+#include "shard/base/thread.h"
 #include "shard/resp/fields.h"
 
 #define PATH_BYTES 1100u
@@ -41,7 +41,6 @@ static void *save(void *unused)
 {
     static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
     char path[PATH_BYTES], fresh[PATH_BYTES];
-    cpu_unpin_thread();
     (void)snprintf(path, sizeof path, "%s/notes", node.dir);
     (void)snprintf(fresh, sizeof fresh, "%s/notes.tmp", node.dir);
     (void)pthread_mutex_lock(&lock);
@@ -57,7 +56,6 @@ static void *save(void *unused)
 
 void note_set(enum note which, int64_t us)
 {
-    pthread_t thread;
-    if (atomic_exchange(&notes[which], us) != us && pthread_create(&thread, NULL, save, NULL) == 0)
-        (void)pthread_detach(thread);
+    if (atomic_exchange(&notes[which], us) != us && thread_start("notes", save, NULL, NULL) != 0)
+        log_verbose("notes", "the notes are not written: their thread did not start");
 }

@@ -22,7 +22,7 @@
 #include "node/replication/group/client.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/crc.h"
-#include "shard/base/sha256.h"
+#include "shard/base/sha.h"
 
 bool peer__open(struct worker *w, const struct bus_bulk *bulk)
 {

@@ -7,14 +7,11 @@
  * the container's own group: what is not there is passed over, and the root is always looked at. */
 #include "shard/base/cpu.h"
 
-#include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/prctl.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include "shard/base/assert.h"
@@ -154,45 +151,4 @@ bool cpu_parse_list(const char *text, cpu_set_t *out)
         if (*text == '\0') return true;
         if (*text++ != ',') return false;
     }
-}
-
-/* ---- filters */
-
-static bool is_filtered(void)
-{
-    char text[4096];
-    if (!read_text("/proc/self/status", text, sizeof text)) return true;
-    return strstr(text, "\nSeccomp:\t0") == NULL;
-}
-
-/* Such a filter cannot be read, and mostly kills whoever asks. So a child asks, for what it has already. */
-static bool child_may_choose(void)
-{
-    pid_t child = fork();
-    if (child == 0) {
-        cpu_set_t same;
-        (void)prctl(PR_SET_DUMPABLE, 0); /* its end is no crash to be kept */
-        bool good = sched_getaffinity(0, sizeof same, &same) == 0 &&
-                    sched_setaffinity(0, sizeof same, &same) == 0;
-        _exit(good ? 0 : 1);
-    }
-    int status = 0;
-    while (child > 0 && waitpid(child, &status, 0) < 0 && errno == EINTR) {
-    }
-    return child > 0 && WIFEXITED(status) && WEXITSTATUS(status) == 0;
-}
-
-bool cpu_may_choose(void)
-{
-    static _Atomic int told; /* by a child: 1 yes, -1 no */
-    if (!is_filtered()) return true;
-    if (told == 0) told = child_may_choose() ? 1 : -1;
-    return told > 0;
-}
-
-void cpu_unpin_thread(void)
-{
-    cpu_set_t usable;
-    if (sched_getaffinity(getpid(), sizeof usable, &usable) == 0)
-        (void)sched_setaffinity(0, sizeof usable, &usable);
 }

@@ -14,7 +14,6 @@
 #include <malloc.h>
 #include <pthread.h>
 #include <semaphore.h>
-#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -27,6 +26,7 @@
 #include "shard/base/assert.h"
 #include "shard/base/compact.h"
 #include "shard/base/mem_priv.h"
+#include "shard/base/thread.h"
 
 _Thread_local struct mem__thread mem__self;
 
@@ -589,7 +589,6 @@ static atomic_bool releaser_waits;
 
 static void *release_when_wanted(void *unused)
 {
-    (void)pthread_setname_np(pthread_self(), "release");
     for (;;) {
         releaser_waits = true;
         while (sem_wait(&release_wanted) != 0)
@@ -601,13 +600,9 @@ static void *release_when_wanted(void *unused)
 
 static void start_releaser(void)
 {
-    pthread_t thread;
-    sigset_t all, before;
     (void)sem_init(&release_wanted, 0, 0);
-    (void)sigfillset(&all);
-    (void)pthread_sigmask(SIG_SETMASK, &all, &before);
-    if (pthread_create(&thread, NULL, release_when_wanted, NULL) == 0) (void)pthread_detach(thread);
-    (void)pthread_sigmask(SIG_SETMASK, &before, NULL);
+    int error = thread_start("release", release_when_wanted, NULL, NULL);
+    (void)error; /* jemalloc's own thread then does it all. */
 }
 
 void mem_release_soon(void)

@@ -1,5 +1,5 @@
-/* shard/base/xxh3.h: XXH3 of 64 bits with its default secret and seed 0, as its specification tells it: what DIGEST and
- * conditions on digests show to clients. Not for tables: it has no key. */
+/* shard/base/xxh3.h: the 64-bit XXH3 of libxxhash, with its default secret and seed. DIGEST shows it to clients, and backups
+ * store it. It has no key, so it is not for hash tables. */
 #ifndef MOON_BASE_XXH3_H
 #define MOON_BASE_XXH3_H
 

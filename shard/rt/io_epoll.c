@@ -15,7 +15,6 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <pthread.h>
-#include <signal.h>
 #include <sys/epoll.h>
 #include <sys/eventfd.h>
 #include <sys/mman.h>
@@ -28,6 +27,7 @@
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
 #include "shard/base/mem.h"
+#include "shard/base/thread.h"
 #include "shard/rt/sock.h"
 
 #define EPOLL_EVENTS_MAX 512
@@ -112,15 +112,8 @@ static void *helper_main(void *arg)
 
 static int add_helper(struct lane *l)
 {
-    sigset_t all, before;
-    pthread_attr_t attr;
-    pthread_attr_init(&attr);
-    (void)pthread_attr_setstacksize(&attr, HELPER_STACK_BYTES);
-    sigfillset(&all); /* signals belong to the main thread */
-    pthread_sigmask(SIG_SETMASK, &all, &before);
-    int rc = pthread_create(&l->thread[l->threads], &attr, helper_main, l);
-    pthread_sigmask(SIG_SETMASK, &before, NULL);
-    pthread_attr_destroy(&attr);
+    int rc = thread_start_with("disk", helper_main, l, &l->thread[l->threads],
+                               (struct thread_opts){.stack_bytes = HELPER_STACK_BYTES});
     l->threads += rc == 0;
     return -rc;
 }

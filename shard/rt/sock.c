@@ -20,6 +20,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/attr.h"
+#include "shard/base/sandbox.h"
 
 #define WAIT_STEP_MS 10u
 
@@ -151,6 +152,15 @@ static int remove_stale(const struct sockaddr_un *name)
     return unlink(name->sun_path) == 0 ? 0 : -errno;
 }
 
+static bool give_to_group(const char *path, uint32_t group)
+{
+    struct stat st;
+    if (stat(path, &st) == 0 && st.st_gid == group) return true;
+    if (sandbox_allows(SANDBOX_CHOWN)) return fchownat(AT_FDCWD, path, (uid_t)-1, group, 0) == 0;
+    errno = EPERM;
+    return false;
+}
+
 int sock_listen_unix(const char *path, uint32_t mode, uint32_t group, int backlog)
 {
     struct sockaddr_un name = {.sun_family = AF_UNIX};
@@ -164,7 +174,7 @@ int sock_listen_unix(const char *path, uint32_t mode, uint32_t group, int backlo
     if (fd < 0) return -errno;
     if (bind(fd, (const void *)&name, sizeof name) != 0) goto out_close;
     /* Before listen(): nobody may slip in under the mode of the umask. */
-    if (group != SOCK_GROUP_SAME && chown(path, (uid_t)-1, group) != 0) goto out_unlink;
+    if (group != SOCK_GROUP_SAME && !give_to_group(path, group)) goto out_unlink;
     if (mode != 0 && chmod(path, (mode_t)mode) != 0) goto out_unlink;
     if (listen(fd, backlog) != 0) goto out_unlink;
     return fd;

@@ -68,7 +68,7 @@ static int sha1hex(lua_State *l)
     size_t len;
     const char *text = lua_tolstring(l, 1, &len);
     char sha[SHA1_TEXT];
-    script__sha1_text(bytes_view(text, text == NULL ? 0 : len), sha);
+    sha1_text(bytes_view(text, text == NULL ? 0 : len), sha);
     lua_pushlstring(l, sha, sizeof sha);
     return 1;
 }

@@ -9,18 +9,13 @@
 #include <lua5.4/lualib.h>
 
 #include "shard/base/budget.h"
+#include "shard/base/sha.h"
 #include "shard/exec/shard.h"
 #include "shard/script/library.h"
 #include "shard/script/script.h"
 
-#define SHA1_BYTES 20u
-#define SHA1_TEXT 40u
 #define SCRIPT_KEEP_BYTES (64u << 10) /* of the buffer for inner replies */
 #define NOT_ENOUGH_MEMORY "OOM not enough memory for this script"
-
-/* ---- sha1.c */
-void script__sha1(struct bytes data, uint8_t out[static SHA1_BYTES]);
-void script__sha1_text(struct bytes data, char out[static SHA1_TEXT]); /* no NUL */
 
 /* ---- shebang.c: "#!lua flags=no-writes,allow-oom" in a script's first line */
 enum script_flag {

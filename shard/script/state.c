@@ -261,7 +261,7 @@ const struct function *script__function_of_text(struct script *s, struct bytes t
         struct bytes code = bytes_view(text.data + like.skip, text.len - like.skip);
         if (!compile(s, code, &ref, reply)) return NULL;
         if (s->shard->count > 1 && script__is_confined(code)) like.flags |= SCRIPT_CONFINED;
-        script__sha1_text(text, like.sha);
+        sha1_text(text, like.sha);
     } else {
         like.flags = f->source->flags;
         like.skip = f->source->skip;

@@ -26,7 +26,7 @@ def cpu_us(server):
     """Of all other threads, and of the reader of the log."""
     sums = [0, 0]
     for task in Path(f"/proc/{server.pid}/task").iterdir():
-        sums[(task / "comm").read_text() == "moon-cdc\n"] += int((task / "schedstat").read_text().split()[0]) / 1000
+        sums[(task / "comm").read_text() == "cdc\n"] += int((task / "schedstat").read_text().split()[0]) / 1000
     return sums
 
 

@@ -1,4 +1,5 @@
 """What a node asks of the system, and what it leaves to others there: CPUs, memory, ports, files, the service manager."""
+import grp
 import os
 import pathlib
 import platform
@@ -72,7 +73,37 @@ def test_it_lives_in_the_service_of_debians_redis(tmp_path, monkeypatch, args):
         assert end(node) == 0
 
 
+@pytest.mark.skipif(platform.machine() not in FORBIDDEN, reason="numbers of system calls are not known here")
+def test_threads_that_start_later_live_in_that_service_too(tmp_path, monkeypatch):
+    moonctl = os.path.join(os.path.dirname(moon_binary()), "moonctl")
+    monkeypatch.setenv("MOON_BIN", filtered(moon_binary(), tmp_path))
+    with start_moon(appendonly="yes") as primary, start_moon() as replica, primary.client() as c, replica.client() as r:
+        c.call("SET", "k", "v")
+        r.call("REPLICAOF", "127.0.0.1", primary.port)
+        until(lambda: r.call("EXISTS", "k") == 1)
+        subprocess.run([moonctl, "backup", "create", tmp_path / "backups", "-p", str(primary.port)], check=True, capture_output=True)
+        assert c.call("CDC.READ", 0, 0)[1]
+        assert (end(replica), end(primary)) == (0, 0)
+
+
+@pytest.mark.skipif(platform.machine() not in FORBIDDEN, reason="numbers of system calls are not known here")
+def test_a_socket_group_that_the_service_forbids_is_refused_in_words(tmp_path):
+    group = next(each.gr_name for each in grp.getgrall() if each.gr_gid != os.getegid())
+    done = subprocess.run([filtered(moon_binary(), tmp_path), "--port", "0", "--admin-port", "0", "--dir", tmp_path, "--unixsocket", "socket",
+                           "--unixsocketgroup", group], capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == 1 and "SystemCallFilter=@chown" in done.stdout + done.stderr
+
+
 # ---- the service manager
+
+@pytest.mark.parametrize(("setting", "variable", "said"), [("auto", "NOTIFY_SOCKET", "systemd"), ("auto", "UPSTART_JOB", "upstart"),
+                                                           ("systemd", "UPSTART_JOB", "no"), ("no", "NOTIFY_SOCKET", "no")])
+def test_info_names_the_supervisor(monkeypatch, setting, variable, said):
+    monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
+    monkeypatch.setenv(variable, "/nonexistent")
+    with start_moon(args=["--supervised", setting]) as node, node.client() as c:
+        assert info(c, "server")["process_supervised"] == said
+
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
 @pytest.mark.parametrize("name", ["moon.service", "moon-backup.service"])

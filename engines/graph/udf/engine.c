@@ -3,7 +3,6 @@
  * no file or socket, and a timer ends it if it takes too much memory or outlives the node. */
 #include <dlfcn.h>
 #include <fcntl.h>
-#include <sched.h>
 #include <signal.h>
 #include <stdlib.h>
 #include <sys/prctl.h>
@@ -14,6 +13,7 @@
 #include "engines/graph/udf/udf_priv.h"
 #include "shard/base/buf.h"
 #include "shard/base/num.h"
+#include "shard/base/thread.h"
 #include "udf_runtime.h"
 
 #define WATCH_US 2000
@@ -94,11 +94,9 @@ static bool confine(uint64_t bytes)
 /* Undoes what the process has inherited from a shard's thread, and makes it the kernel's first choice when memory runs out. */
 static void leave_node(void)
 {
-    cpu_set_t cpus;
     sigset_t none;
     watched.node = getppid();
-    if (sched_getaffinity(watched.node, sizeof cpus, &cpus) == 0)
-        (void)sched_setaffinity(0, sizeof cpus, &cpus);
+    thread_unpin(watched.node);
     (void)signal(SIGINT, SIG_IGN); /* Ctrl-C reaches the whole process group. */
     (void)sigemptyset(&none);
     (void)sigprocmask(SIG_SETMASK, &none, NULL);

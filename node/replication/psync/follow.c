@@ -13,8 +13,8 @@
 #include "node/replication/psync/feed.h"
 #include "node/replication/psync/staging.h"
 #include "node/replication/psync/upstream.h"
-#include "shard/base/cpu.h"
 #include "shard/base/log.h"
+#include "shard/base/thread.h"
 
 /* The lock keeps `current` alive. Worker 0 holds it while it runs a job. */
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
@@ -74,8 +74,6 @@ void follow_notify(void)
 static void *run_thread(void *arg)
 {
     struct upstream *u = arg;
-    log_set_thread("replica");
-    cpu_unpin_thread();
     upstream_run(u);
     assert(!upstream_goes_on(u) && atomic_load(&threads) > 0);
     (void)pthread_mutex_lock(&lock);
@@ -115,7 +113,6 @@ static void replace_upstream(struct upstream *u)
 void follow_start(const char *host, uint32_t port, bool failover)
 {
     assert(!config.cluster_enabled && failover == failover_runs());
-    pthread_t thread;
     struct upstream *u = mem_zalloc(MEM_NODE, sizeof *u);
     (void)snprintf(u->host, sizeof u->host, "%s", host);
     u->port = port;
@@ -123,11 +120,8 @@ void follow_start(const char *host, uint32_t port, bool failover)
     replace_upstream(u);
     log_notice("replication", "this node is a replica of %s{host}:%u{port} now", u->host, port);
     atomic_fetch_add(&threads, 1);
-    int err = pthread_create(&thread, NULL, run_thread, u);
-    if (err == 0) {
-        (void)pthread_detach(thread);
-        return;
-    }
+    int err = thread_start("replica", run_thread, u, NULL);
+    if (err == 0) return;
     atomic_fetch_sub(&threads, 1);
     log_warning(
         "replication",

@@ -1,9 +1,6 @@
 #include "shard/base/cpu.h"
 
 #include <errno.h>
-#include <linux/audit.h>
-#include <linux/filter.h>
-#include <linux/seccomp.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -11,10 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/prctl.h>
 #include <sys/stat.h>
-#include <sys/syscall.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include <cmocka.h>
@@ -123,35 +117,6 @@ static void test_lists(void **state)
     }
 }
 
-/* As the service of Debian's Redis has it: who asks for a CPU is killed. */
-static void forbid_choosing(void)
-{
-    struct sock_filter steps[] = {
-        BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
-        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_sched_setaffinity, 0, 1),
-        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_KILL_PROCESS),
-        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
-    };
-    struct sock_fprog program = {.len = sizeof steps / sizeof *steps, .filter = steps};
-    if (prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0 ||
-        prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) != 0)
-        _exit(9);
-}
-
-static void test_a_filter_is_found_out_without_dying_of_it(void **state)
-{
-    (void)state;
-    assert_true(cpu_may_choose());
-    pid_t child = fork();
-    if (child == 0) {
-        forbid_choosing();
-        _exit(cpu_may_choose() ? 1 : 0);
-    }
-    int status = -1;
-    assert_int_equal(waitpid(child, &status, 0), child);
-    assert_int_equal(status, 0);
-}
-
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -160,7 +125,6 @@ int main(void)
         cmocka_unit_test(test_version_1),
         cmocka_unit_test(test_the_root_counts_where_the_path_is_not_there),
         cmocka_unit_test(test_lists),
-        cmocka_unit_test(test_a_filter_is_found_out_without_dying_of_it),
     };
     return cmocka_run_group_tests(tests, make_root, remove_root);
 }

@@ -292,11 +292,11 @@ static void test_sha1(void **state)
     (void)state;
     /* FIPS 180 examples, and every length around a block's end beside each other. */
     char sha[SHA1_TEXT];
-    script__sha1_text(BYTES_LIT("abc"), sha);
+    sha1_text(BYTES_LIT("abc"), sha);
     assert_memory_equal(sha, "a9993e364706816aba3e25717850c26c9cd0d89d", SHA1_TEXT);
-    script__sha1_text(BYTES_LIT(""), sha);
+    sha1_text(BYTES_LIT(""), sha);
     assert_memory_equal(sha, "da39a3ee5e6b4b0d3255bfef95601890afd80709", SHA1_TEXT);
-    script__sha1_text(BYTES_LIT("abcdbcdecdefdefgefghfghighijhijkijkljklmklmnlmnomnopnopq"), sha);
+    sha1_text(BYTES_LIT("abcdbcdecdefdefgefghfghighijhijkijkljklmklmnlmnomnopnopq"), sha);
     assert_memory_equal(sha, "84983e441c3bd26ebaae4aa1f95129e5e54670f1", SHA1_TEXT);
 }
 

@@ -1,4 +1,4 @@
-#include "shard/base/sha256.h"
+#include "shard/base/sha.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
