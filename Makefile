@@ -117,15 +117,15 @@ LINK = $(CC) $(DEBUG) $(ARCH) $(LINK_$(MODE)) $(SAN_$(MODE)) $(LDFLAGS) $(PROFIL
 # system brings their fixes. Lua is not: Moon changes functions of its archive. A cross build has only archives to link with.
 # Sanitizers bring their own allocator.
 shared = $(if $(CROSS_ROOT),$(patsubst %,-l:lib%.a,$1),$(addprefix -l,$1))
-LIBS_shard/base := $(if $(filter release debug,$(MODE)),$(call shared,jemalloc)) -lpthread -lm
-LIBS_shard/rt := $(call shared,uring ssl crypto)
+LIBS_shard/base := $(if $(filter release debug,$(MODE)),$(call shared,jemalloc)) $(call shared,crypto xxhash) -lpthread -lm
+LIBS_shard/rt := $(call shared,uring ssl)
 LIBS_shard/offload := $(call shared,lz4)
 LIBS_shard/script := $(OUT)/lua/liblua5.4.a -Wl,@shard/script/lua51.wrap
 LIBS_engines/search/text := $(call shared,stemmer utf8proc)
 LIBS_engines := $(call shared,pcre2-8)
 LIBS_cluster := $(call shared,protobuf-c)
 LIBS_raftlog := $(call shared,raft)
-LIBS_node := $(call shared,http_parser jansson)
+LIBS_node := $(call shared,http_parser)
 LIBS_cli := $(call shared,edit $(if $(CROSS_ROOT),tinfo bsd))
 # All symbols are bound at the start, and their tables are read-only from then on.
 FULL_RELRO := -Wl,-z,relro,-z,now,--as-needed

@@ -61,8 +61,7 @@ static void check_node(struct bytes info)
     if (days != 0)
         doctor_report("certificate",
                       days < 0 ? VERDICT_PROBLEM : warn_if(days < CERTIFICATE_DAYS_MIN),
-                      "Clients refuse an expired one. Renew the files, then: moonctl config set "
-                      "tls-cert-file FILE",
+                      "Clients refuse an expired one. Renew the files; the node reloads them.",
                       "%.1f days left", days);
 }
 

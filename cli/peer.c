@@ -5,6 +5,7 @@
 #include <math.h>
 #include <stdarg.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "cli/connect.h"
 #include "shard/base/text_file.h"
@@ -48,6 +49,7 @@ static bool fail_link(struct peer *p)
         return peer_fail(p, CLI_FAILED, "Is it the port for clients? One with TLS needs --tls.",
                          "%s is no Redis server, or its reply is nested over 64 deep", p->address);
     case LINK_CLOSED:
+    case LINK_REFUSED:
         break;
     }
     return peer_fail(p, CLI_FAILED,
@@ -159,18 +161,27 @@ static bool shake_hands(struct peer *p)
 {
     char why[400] = "out of memory";
     const struct target *t = &p->target;
-    const struct tls_files files = {.cert = t->cert_file,
-                                    .key = t->key_file != NULL ? t->key_file : t->cert_file,
-                                    .ca_file = t->ca_file,
-                                    .ca_dir = t->ca_file == NULL ? "/etc/ssl/certs" : NULL};
+    const struct tls_files files = {
+        .cert = t->cert_file,
+        .key = t->key_file != NULL ? t->key_file : t->cert_file,
+        .ca_file = t->ca_file,
+        .ca_dir = t->ca_file == NULL && t->ca_dir == NULL ? "/etc/ssl/certs" : t->ca_dir,
+        .key_pass = getenv("MOONCTL_KEY_PASS"),
+        .known_cert = t->known_cert};
+    const char *name = t->server_name != NULL    ? t->server_name
+                       : t->name_pattern == NULL ? t->host
+                                                 : NULL;
     struct tls_context *context = NULL;
     p->link.failure = LINK_TLS;
     p->link.error = why;
-    bool secured =
-        tls_dialer_new(&files, &(struct tls_clients){.protocols = NULL}, &context, why,
-                       sizeof why) == RC_OK &&
-        link_secure(&p->link, context, t->server_name != NULL ? t->server_name : t->host);
+    bool secured = tls_dialer_new(&files, &(struct tls_clients){.protocols = NULL}, &context, why,
+                                  sizeof why) == RC_OK &&
+                   link_secure(&p->link, context, name);
     tls_context_free(context);
+    if (secured && t->name_pattern != NULL && !tls_is_named(p->link.tls, t->name_pattern)) {
+        p->link.error = "no name in its certificate matches --name-pattern";
+        secured = false;
+    }
     return secured || fail_link(p);
 }
 

@@ -136,6 +136,7 @@ enum cli_exit target_resolve(struct target *t)
     if (t->host == NULL) t->host = "127.0.0.1";
     if (t->port == 0) t->port = 6379;
     if (t->db == TARGET_NO_DB) t->db = 0;
-    t->tls |= t->ca_file != NULL || t->cert_file != NULL;
+    t->tls |=
+        t->ca_file != NULL || t->ca_dir != NULL || t->known_cert != NULL || t->cert_file != NULL;
     return code == CLI_OK ? read_password(t) : code;
 }

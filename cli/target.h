@@ -12,6 +12,7 @@ struct target { /* texts are NULL unless given, and live as long as the process 
     const char *auth_variable; /* instead of MOONCTL_AUTH */
     bool ask_password, tls;
     const char *ca_file, *cert_file, *key_file, *server_name;
+    const char *ca_dir, *known_cert, *name_pattern;
     double timeout_s; /* to connect, and for each reply; 0: none */
 };
 #define TARGET_NO_DB UINT32_MAX
@@ -33,8 +34,11 @@ struct target { /* texts are NULL unless given, and live as long as the process 
     {.name = "askpass", .kind = ARGS_FLAG, .target = &(t)->ask_password, .help = "ask for the password", .shared = true}, \
     {.name = "tls", .kind = ARGS_FLAG, .target = &(t)->tls, .help = "use TLS", .shared = true}, \
     TARGET_TEXT(0, "cacert", (t)->ca_file, "FILE", "who signed the node's certificate (the system's list)"), \
+    TARGET_TEXT(0, "cacertdir", (t)->ca_dir, "DIR", "the same, as a directory that `openssl rehash` has indexed"), \
+    TARGET_TEXT(0, "known-cert", (t)->known_cert, "FILE", "accept a node that shows this very certificate"), \
+    TARGET_TEXT(0, "name-pattern", (t)->name_pattern, "GLOBS", "accept any certificate with such a name, instead of the host's"), \
     TARGET_TEXT(0, "cert", (t)->cert_file, "FILE", "client certificate"), \
-    TARGET_TEXT(0, "key", (t)->key_file, "FILE", "its private key"), \
+    TARGET_TEXT(0, "key", (t)->key_file, "FILE", "its private key (passphrase: MOONCTL_KEY_PASS)"), \
     TARGET_TEXT(0, "sni", (t)->server_name, "NAME", "name in the node's certificate (the host)"), \
     {.name = "timeout", .kind = ARGS_SECONDS, .target = &(t)->timeout_s, .help = "to connect and for each reply (10s; 0: none)", .shared = true}
 // clang-format on

@@ -1,6 +1,7 @@
 /* Listeners for the TCP addresses and the Unix socket. Worker 0 accepts connections and assigns
  * them to the active workers round robin. That spreads even a few connections evenly, which
  * SO_REUSEPORT's hashing would not. */
+#include <errno.h>
 #include <grp.h>
 #include <stdlib.h>
 #include <string.h>

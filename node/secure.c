@@ -6,6 +6,7 @@
  *   out:  c->sending → secure_send → `wire`, a piece at a time → socket → secure_go_on */
 #include "node/secure.h"
 
+#include "node/certificates.h"
 #include "node/config/config.h"
 #include "node/config/tls.h"
 #include "node/worker.h"
@@ -48,42 +49,23 @@ static struct secures *secures_of(const struct conn *c)
 
 /* ---- Loading certificates */
 
-static struct tls_context *context; /* Written only while the other workers are paused. */
-
-static struct tls_context *read_context(char *why_out, size_t why_bytes)
+static bool has_port(void)
 {
-    struct tls_context *made = NULL;
-    const struct tls_opts *t = &tls_opts;
-    const struct tls_files files = tls_files_given();
-    const struct tls_clients rules = {.ask = t->ask,
-                                      .protocols = t->protocols,
-                                      .ciphers = t->ciphers,
-                                      .dh_params = t->dh_params,
-                                      .own_order = t->own_order,
-                                      .resume = t->resume,
-                                      .sessions_max = t->sessions_max,
-                                      .session_s = t->session_s};
-    return tls_clients_new(&files, &rules, &made, why_out, why_bytes) == RC_OK ? made : NULL;
+    return config.tls_port != 0 || config.proxy_tls_port != 0;
 }
 
 bool secure_load(void)
 {
-    char why[400] = "out of memory";
-    if (config.tls_port == 0 && config.proxy_tls_port == 0) return true;
-    struct tls_context *made = read_context(why, sizeof why);
-    if (made == NULL) {
-        log_warning("tls", "%s", why);
-        return false;
-    }
-    tls_context_free(context);
-    context = made;
-    return true;
+    char why[400];
+    if (!has_port() || certificates_load(CERTIFICATES_CLIENTS, why, sizeof why)) return true;
+    log_warning("tls", "%s", why);
+    return false;
 }
 
 bool secure_seconds_left(int64_t *out)
 {
-    if ((config.tls_port == 0 && config.proxy_tls_port == 0) || context == NULL) return false;
-    *out = tls_seconds_left(context);
+    if (!has_port() || certificates_of(CERTIFICATES_CLIENTS) == NULL) return false;
+    *out = tls_seconds_left(certificates_of(CERTIFICATES_CLIENTS));
     return true;
 }
 
@@ -139,7 +121,7 @@ void secure_adopt(struct conn *c, struct tls *tls)
 
 void secure_open(struct conn *c)
 {
-    struct secure *s = secure_new(c, tls_new(context, true));
+    struct secure *s = secure_new(c, tls_new(certificates_of(CERTIFICATES_CLIENTS), true));
     join_waiting(s);
     if (s->tls == NULL) conn_close_now(c);
 }
@@ -434,4 +416,5 @@ const struct worker_part secure_part = {.on_demand = true,
                                         .conn_closed = on_closed,
                                         .conn_may_move = conn_may_move,
                                         .conn_bytes = conn_bytes,
-                                        .init = secure_load};
+                                        .init = secure_load,
+                                        .stop = certificates_stop};

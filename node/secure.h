@@ -1,6 +1,5 @@
 /* node/secure.h: TLS for client connections (tls-port). This layer sits between the socket and
- * the plaintext that conn.c parses and writes, and runs on the connection's worker. Certificates
- * are read at startup and by CONFIG SET; existing connections keep the old ones. */
+ * the plaintext that conn.c parses and writes, and runs on the connection's worker. */
 #ifndef MOON_NODE_SECURE_H
 #define MOON_NODE_SECURE_H
 

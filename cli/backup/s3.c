@@ -1,8 +1,5 @@
-/* A store in an S3 bucket, by libcurl, which signs the requests. The library is loaded when it is first needed, so other verbs
- * neither need it nor pay for loading it. Requests that fail for a passing reason are tried again. */
+/* A store in an S3 bucket, by libcurl, which signs the requests. Requests that fail for a passing reason are tried again. */
 #include <ctype.h>
-#include <curl/curl.h>
-#include <dlfcn.h>
 #include <endian.h>
 #include <stdio.h>
 
@@ -11,6 +8,7 @@
 #include "shard/base/base64.h"
 #include "shard/base/crc.h"
 #include "shard/base/sha.h"
+#include "shard/link/curl.h"
 #include "shard/resp/fields.h"
 
 #define TRIES 4u
@@ -18,17 +16,7 @@
 #define SILENT_S 60L
 #define REPLY_BYTES_MAX (1u << 30)
 
-// clang-format off
-#define CURL_FUNCTIONS(X) \
-    X(easy_init) X(easy_cleanup) X(easy_reset) X(easy_setopt) X(easy_perform) X(easy_getinfo) X(easy_strerror) \
-    X(slist_append) X(slist_free_all)
-// clang-format on
-static struct {
-#define X(name) __typeof__(curl_##name) *call_##name;
-    CURL_FUNCTIONS(X)
-#undef X
-} lib;
-#define SET(s3, option, value) (void)lib.call_easy_setopt((s3)->curl, option, value)
+#define SET(s3, option, value) (void)libcurl.easy_setopt((s3)->curl, option, value)
 
 struct s3 {
     CURL *curl;
@@ -37,17 +25,6 @@ struct s3 {
     struct bytes unsent;
     char error[CURL_ERROR_SIZE];
 };
-
-static bool load_library(void)
-{
-    void *handle = dlopen("libcurl.so.4", RTLD_NOW | RTLD_LOCAL), *found = handle;
-#define X(name)                                                                                    \
-    found = found != NULL ? dlsym(handle, "curl_" #name) : NULL;                                   \
-    memcpy(&lib.call_##name, &found, sizeof found);
-    CURL_FUNCTIONS(X)
-#undef X
-    return found != NULL;
-}
 
 static struct bytes bucket_of(const struct store *s, struct bytes *prefix_out)
 {
@@ -77,7 +54,7 @@ enum cli_exit s3_open(struct store *s)
     if (c.endpoint != NULL && strncmp(c.endpoint, "http://", 7) != 0 &&
         strncmp(c.endpoint, "https://", 8) != 0)
         return cli_fail(CLI_USAGE, NULL, "the endpoint of S3 must begin with https:// or http://");
-    CURL *curl = load_library() ? lib.call_easy_init() : NULL;
+    CURL *curl = libcurl_open();
     if (curl == NULL)
         return cli_fail(CLI_FAILED, "Install libcurl 7.88 or later (Debian: libcurl4).",
                         "S3 needs libcurl, which cannot be loaded");
@@ -89,7 +66,7 @@ enum cli_exit s3_open(struct store *s)
 
 void s3_close(struct store *s)
 {
-    lib.call_easy_cleanup(s->s3->curl);
+    libcurl.easy_cleanup(s->s3->curl);
     buf_free(&s->s3->url);
     buf_free(&s->s3->reply);
     mem_free(MEM_CONN, s->s3, sizeof *s->s3);
@@ -170,7 +147,7 @@ static struct curl_slist *headers_of(const struct s3 *s3, bool puts, struct byte
         buf_addf(&line, "x-amz-security-token: %s%c", s3->credentials.token, 0);
     struct curl_slist *list = NULL;
     for (size_t at = 0; at < line.len; at += strlen((char *)line.data + at) + 1)
-        list = lib.call_slist_append(list, (char *)line.data + at);
+        list = libcurl.slist_append(list, (char *)line.data + at);
     buf_free(&line);
     return list;
 }
@@ -192,7 +169,7 @@ static CURLcode perform(struct s3 *s3, const char *method, struct bytes body, st
 {
     const struct credentials *c = &s3->credentials;
     struct curl_slist *headers = headers_of(s3, strcmp(method, "PUT") == 0, body);
-    lib.call_easy_reset(s3->curl);
+    libcurl.easy_reset(s3->curl);
     reply->len = 0;
     s3->error[0] = 0;
     SET(s3, CURLOPT_URL, (const char *)s3->url.data);
@@ -208,11 +185,11 @@ static CURLcode perform(struct s3 *s3, const char *method, struct bytes body, st
     SET(s3, CURLOPT_LOW_SPEED_TIME, SILENT_S);
     if (c->ca_file != NULL) SET(s3, CURLOPT_CAINFO, c->ca_file);
     set_method(s3, method, body);
-    CURLcode result = lib.call_easy_perform(s3->curl);
-    (void)lib.call_easy_getinfo(s3->curl, CURLINFO_RESPONSE_CODE, status_out);
-    lib.call_slist_free_all(headers);
+    CURLcode result = libcurl.easy_perform(s3->curl);
+    (void)libcurl.easy_getinfo(s3->curl, CURLINFO_RESPONSE_CODE, status_out);
+    libcurl.slist_free_all(headers);
     if (result != CURLE_OK && s3->error[0] == 0)
-        snprintf(s3->error, sizeof s3->error, "%s", lib.call_easy_strerror(result));
+        snprintf(s3->error, sizeof s3->error, "%s", libcurl.easy_strerror(result));
     return result;
 }
 
@@ -290,7 +267,7 @@ enum cli_exit s3_request(struct store *s, const char *method, const char *path, 
     enum cli_exit code =
         send_url(s, method, path, body, reply_out != NULL ? reply_out : &s->s3->reply);
     if (size_out == NULL) return code;
-    (void)lib.call_easy_getinfo(s->s3->curl, CURLINFO_CONTENT_LENGTH_DOWNLOAD_T, &size);
+    (void)libcurl.easy_getinfo(s->s3->curl, CURLINFO_CONTENT_LENGTH_DOWNLOAD_T, &size);
     *size_out = (uint64_t)size;
     return code;
 }

@@ -710,11 +710,6 @@ void bus_set_self(struct bus *b, struct topo_cluster_id cluster, struct topo_id 
         l->broken = true;
 }
 
-void bus_set_tls(struct bus *b, struct tls_context *tls)
-{
-    b->opts.tls = tls;
-}
-
 void bus_stats(const struct bus *b, struct bus_stats *out)
 {
     *out = b->stats;

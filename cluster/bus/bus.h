@@ -117,7 +117,7 @@ struct bus_opts {
     const char *const *binds;
     uint32_t binds_count;
     uint16_t port; /* 0 lets the kernel choose; see bus_port(). */
-    /* NULL for plain text. Borrowed; bus_set_tls() replaces it. */
+    /* NULL for plain text. It is borrowed. */
     struct tls_context *tls;
     /* A certificate with a name that matches this glob, such as "moon-*.example.net", is valid
      * for any node. If NULL or "", a certificate must carry the node's id (40 hex digits) as a
@@ -188,9 +188,6 @@ void bus_set_meta_version(struct bus *b, uint64_t version);
 /* Changes this node's identity or cluster, which closes all links. */
 void bus_set_self(struct bus *b, struct topo_cluster_id cluster, struct topo_id node,
                   uint64_t incarnation);
-/* Sets the TLS context for links opened from now on. The previous context may be freed once this
- * returns. */
-void bus_set_tls(struct bus *b, struct tls_context *tls);
 /* Sets the shared keys for links opened from now on. They replace opts.secret. */
 void bus_set_keys(struct bus *b, const struct bus_keys *keys);
 

@@ -81,6 +81,15 @@ static bool read_escape(struct parser *p)
     return true;
 }
 
+bool json_unescape(const uint8_t **at, const uint8_t *end, uint8_t **to)
+{
+    struct parser p = {.at = *at, .end = end, .to = *to};
+    if (!read_escape(&p)) return false;
+    *at = p.at;
+    *to = p.to;
+    return true;
+}
+
 /* Copies ASCII that needs no care, eight bytes at a time. */
 HOT_INLINE void copy_plain(struct parser *p)
 {

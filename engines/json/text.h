@@ -17,6 +17,8 @@ extern const char json_no_memory[];
 struct json_parsed json_parse(struct bytes text, struct arena *arena);
 /* The same for a value that something else follows. */
 struct json_parsed json_parse_first(struct bytes text, struct arena *arena);
+/* Decodes the escape that begins with the backslash at *at, and advances both pointers. Returns false if JSON has no such escape. */
+MUST_CHECK bool json_unescape(const uint8_t **at, const uint8_t *end, uint8_t **to);
 /* "expected value at line 1 column 5" */
 void json_say_error(struct buf *out, struct bytes text, const struct json_parsed *p);
 

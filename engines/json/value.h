@@ -125,6 +125,19 @@ uint32_t json_count(json_ref container);
 json_ref json_element(json_ref array, uint32_t index); /* index < count */
 /* NULL: it has none. rank_out may be NULL. */
 json_ref json_member(json_ref object, struct bytes name, uint32_t *rank_out);
+/* These three are for requests and answers of unknown shape: `v` may be NULL or of any kind. */
+static inline bool json_is(json_ref v, enum json_kind kind)
+{
+    return v != NULL && json_kind(v) == kind;
+}
+static inline json_ref json_get(json_ref v, const char *name)
+{
+    return json_is(v, KIND_OBJECT) ? json_member(v, bytes_of(name), NULL) : NULL;
+}
+static inline struct bytes json_text_or(json_ref v, const char *preset)
+{
+    return json_is(v, KIND_STRING) ? json_string_of(v) : bytes_of(preset);
+}
 uint64_t json_name_key(struct bytes name, uint64_t serial); /* an item of json_large.names */
 
 struct json_iter {

@@ -2,6 +2,7 @@
 
 #include <ctype.h>
 
+#include "engines/json/text.h"
 #include "shard/base/num.h"
 
 int json_peek(struct json_reader *r)
@@ -46,51 +47,16 @@ static bool skip_string(struct json_reader *r, bool *escapes_out)
     return false;
 }
 
-/* \uXXXX at text.data[at]; -1: there is none. */
-static int32_t code_unit(struct bytes text, size_t at)
-{
-    int32_t unit = 0;
-    if (at + 6 > text.len || text.data[at] != '\\' || text.data[at + 1] != 'u') return -1;
-    for (size_t i = at + 2; i < at + 6; i++) {
-        int c = tolower(text.data[i]);
-        if (!isxdigit(c)) return -1;
-        unit = unit * 16 + (c <= '9' ? c - '0' : c - 'a' + 10);
-    }
-    return unit;
-}
-
-static size_t put_utf8(uint8_t *out, int32_t point)
-{
-    static const uint8_t lead[] = {0, 0, 0xc0, 0xe0, 0xf0};
-    size_t len = point < 0x80 ? 1 : point < 0x800 ? 2 : point < 0x10000 ? 3 : 4;
-    for (size_t i = len - 1; i > 0; i--, point >>= 6)
-        out[i] = (uint8_t)(0x80 | (point & 0x3f));
-    out[0] = (uint8_t)(lead[len] | point);
-    return len;
-}
-
+/* An escape that JSON lacks stands for the character behind the backslash. */
 static struct bytes unescape(struct bytes text, struct arena *arena)
 {
-    static const uint8_t controls[UINT8_MAX + 1] = {
-        ['b'] = '\b', ['f'] = '\f', ['n'] = '\n', ['r'] = '\r', ['t'] = '\t'};
-    uint8_t *out = arena_alloc(arena, text.len);
-    size_t len = 0;
-    for (size_t at = 0; at < text.len;) {
-        int32_t unit = code_unit(text, at);
-        if (unit >= 0) {
-            int32_t low = code_unit(text, at + 6);
-            bool pair = unit / 0x400 == 0x36 && low / 0x400 == 0x37; /* of surrogates */
-            len += put_utf8(out + len, pair ? 0x10000 + unit % 0x400 * 0x400 + low % 0x400 : unit);
-            at += pair ? 12 : 6;
-        } else if (text.data[at] == '\\') {
-            uint8_t c = text.data[at + 1];
-            out[len++] = controls[c] != 0 ? controls[c] : c;
-            at += 2;
-        } else {
-            out[len++] = text.data[at++];
-        }
+    uint8_t *out = arena_alloc(arena, text.len), *to = out;
+    for (const uint8_t *at = text.data, *end = at + text.len; at < end;) {
+        if (*at == '\\' && json_unescape(&at, end, &to)) continue;
+        at += *at == '\\';
+        *to++ = *at++;
     }
-    return bytes_view(out, len);
+    return bytes_view(out, (size_t)(to - out));
 }
 
 static bool read_string(struct json_reader *r, struct bytes *out)

@@ -1,5 +1,6 @@
-/* engines/vset/json.h: as much of JSON as filters need: one field of an object, without building the others. The literals of
- * filters are read by the same code, so a string may stand in single quotes. */
+/* engines/vset/json.h: finds one field in the attributes of an element, and reads the literals of a filter. Attributes need not be
+ * valid JSON: as in Redis, a filter finds a field whatever the other fields hold, such as Python's NaN or text in Latin-1. So this
+ * skips what it is not asked for, where the parser of engines/json would refuse it. A string may be in single quotes. */
 #ifndef MOON_VSET_JSON_H
 #define MOON_VSET_JSON_H
 

@@ -9,6 +9,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "node/admin/collector.h"
 #include "node/admin/info.h"
 #include "node/config/config.h"
 #include "shard/base/clock.h"
@@ -16,17 +17,14 @@
 #include "shard/base/num.h"
 #include "shard/base/rng.h"
 #include "shard/base/thread.h"
-#include "shard/link/link.h"
 #include "shard/resp/fields.h"
 #include "shard/resp/to_json.h"
-#include "shard/rt/tls.h"
 #include "version.h"
 
 #define QUEUE_SPANS 2048u
 #define BATCH_SPANS 512u
 #define PAUSE_MS 200
 #define RETRY_PAUSE_MS_MAX 30000
-#define TIMEOUT_MS 10000
 
 struct spans_opts spans_opts;
 
@@ -39,6 +37,7 @@ static struct {
     uint64_t head, tail, exported, dropped;
     bool runs, stops;
     pthread_t thread;
+    struct collector *collector;
 } queue = {.lock = PTHREAD_MUTEX_INITIALIZER, .wake = PTHREAD_COND_INITIALIZER};
 
 void spans_add(const struct span *s)
@@ -61,59 +60,6 @@ void spans_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "otel_spans_exported", exported);
     info_u64(w, "otel_spans_dropped", dropped);
     info_u64(w, "otel_spans_queued", queued);
-}
-
-/* ---- Parsing otel-endpoint and otel-headers */
-
-struct endpoint {
-    bool tls;
-    char host[256];
-    uint16_t port;
-    struct bytes authority, path;
-};
-
-static bool is_printable(struct bytes text, uint8_t lowest)
-{
-    for (size_t i = 0; i < text.len; i++)
-        if (text.data[i] < lowest || text.data[i] > '~') return false;
-    return true;
-}
-
-static bool parse_endpoint(struct bytes url, struct endpoint *e)
-{
-    e->tls = fields_skip(&url, "https://");
-    if ((!e->tls && !fields_skip(&url, "http://")) || !is_printable(url, '!')) return false;
-    e->authority = fields_cut(&url, '/');
-    e->path = url.len > 0 ? url : BYTES_LIT("v1/traces");
-    struct bytes rest = e->authority;
-    bool bracketed = fields_skip(&rest, "[");
-    struct bytes host = fields_cut(&rest, bracketed ? ']' : ':');
-    uint64_t port = e->tls ? 443 : 80;
-    if (bracketed && rest.len > 0 && !fields_skip(&rest, ":")) return false;
-    if (rest.len > 0 && (!num_parse_u64(rest, &port) || port == 0 || port > 65535)) return false;
-    if (host.len == 0 || host.len >= sizeof e->host || memchr(host.data, '@', host.len) != NULL)
-        return false;
-    (void)snprintf(e->host, sizeof e->host, "%.*s", (int)host.len, (const char *)host.data);
-    e->port = (uint16_t)port;
-    return true;
-}
-
-bool spans_check_endpoint(struct bytes text, const char **error_out)
-{
-    struct endpoint unused;
-    *error_out = "give the OTLP/HTTP address of a collector, as http://localhost:4318";
-    return text.len == 0 || parse_endpoint(text, &unused);
-}
-
-bool spans_check_headers(struct bytes text, const char **error_out)
-{
-    *error_out = "give pairs of name=value in printable ASCII, with commas between them";
-    if (!is_printable(text, ' ')) return false;
-    while (text.len > 0) {
-        struct bytes value = fields_cut(&text, ','), name = fields_cut(&value, '=');
-        if (name.len == 0 || value.len == 0 || !is_printable(name, '!')) return false;
-    }
-    return true;
 }
 
 /* ---- the body of a request. OTLP's JSON writes ids in hex and 64-bit integers as strings. */
@@ -195,109 +141,38 @@ static void write_body(struct buf *out, uint64_t first, uint64_t count, uint64_t
     end_array(out, "}]}]}");
 }
 
-/* ---- Posting a batch over HTTP */
-
-static void write_request(struct buf *out, const struct endpoint *e, struct bytes body)
-{
-    buf_addf(out,
-             "POST /%.*s HTTP/1.1\r\nHost: %.*s\r\nContent-Type: application/json\r\n"
-             "Content-Length: %zu\r\nConnection: close\r\nUser-Agent: moon/" MOON_VERSION "\r\n",
-             (int)e->path.len, (const char *)e->path.data, (int)e->authority.len,
-             (const char *)e->authority.data, body.len);
-    for (struct bytes rest = bytes_of(spans_opts.headers); rest.len > 0;) {
-        struct bytes value = fields_cut(&rest, ','), name = fields_cut(&value, '=');
-        buf_addf(out, "%.*s: %.*s\r\n", (int)name.len, (const char *)name.data, (int)value.len,
-                 (const char *)value.data);
-    }
-    buf_addf(out, "\r\n");
-    buf_add_bytes(out, body);
-}
-
-#define WHY_BYTES 256
-
-static bool secure(struct link *l, const struct endpoint *e, char why[static WHY_BYTES])
-{
-    const struct tls_files files = {.ca_file = spans_opts.ca_file,
-                                    .ca_dir = spans_opts.ca_file[0] == 0 ? "/etc/ssl/certs" : NULL};
-    struct tls_context *context = NULL;
-    bool ok = tls_dialer_new(&files, &(struct tls_clients){.protocols = NULL}, &context, why,
-                             WHY_BYTES) == RC_OK &&
-              link_secure(l, context, e->host);
-    tls_context_free(context);
-    return ok;
-}
-
-/* Returns the status of a response such as "HTTP/1.1 200", or 0 if none came. The rest is not
- * read. */
-static uint64_t read_status(struct link *l)
-{
-    uint64_t status;
-    for (int waits = 0; l->in.len < 12; waits++)
-        if (waits == TIMEOUT_MS / 100 || !link_receive(l, 100)) return 0;
-    bool is_http = memcmp(l->in.data, "HTTP/1.", 7) == 0;
-    if (is_http && num_parse_u64(bytes_view(l->in.data + 9, 3), &status)) return status;
-    l->error = "the answer is not HTTP/1.1 (OTLP/HTTP is usually on port 4318)";
-    return 0;
-}
-
-/* Returns the HTTP status, or 0 if there is none. `why` describes the outcome in either case. */
-static uint64_t post(const struct endpoint *e, struct bytes body, char why[static WHY_BYTES])
-{
-    struct link l;
-    uint64_t status = 0;
-    link_init(&l, TIMEOUT_MS);
-    (void)snprintf(why, WHY_BYTES, "no answer in time");
-    if (link_connect(&l, e->host, e->port) && (!e->tls || secure(&l, e, why))) {
-        write_request(&l.out, e, body);
-        if (link_send(&l)) status = read_status(&l);
-    }
-    if (status != 0)
-        (void)snprintf(why, WHY_BYTES, "HTTP status %" PRIu64, status);
-    else if (l.error != NULL)
-        (void)snprintf(why, WHY_BYTES, "%s", l.error);
-    link_close(&l);
-    return status;
-}
-
 /* ---- the exporter thread */
 
 struct exporter {
-    struct endpoint endpoint;
     uint64_t salt;
     int64_t pause_ms;
     bool failing; /* Exports are failing. Only changes of this state are logged. */
 };
 
-/* OTLP asks for a retry after a lost connection and after these statuses. Any other refusal
- * drops the batch. */
-static bool is_retried(uint64_t status)
-{
-    return status == 0 || status == 429 || (status >= 502 && status <= 504);
-}
-
 static void export_batch(struct exporter *x, uint64_t first, uint64_t count)
 {
-    char why[WHY_BYTES];
     struct buf body;
     buf_init(&body, MEM_NODE);
     write_body(&body, first, count, x->salt);
-    uint64_t status = post(&x->endpoint, buf_bytes(&body), why);
+    struct collector_answer a = collector_post(queue.collector, buf_bytes(&body));
     buf_free(&body);
-    bool taken = status >= 200 && status < 300;
-    if (taken && x->failing) log_notice("otel", "the collector takes spans again");
-    if (!taken && !x->failing)
+    uint64_t taken = a.outcome == COLLECTOR_TOOK && a.rejected < count ? count - a.rejected : 0;
+    if (taken == count && x->failing) log_notice("otel", "the collector takes spans again");
+    if (taken < count && !x->failing)
         log_warning("otel", "spans cannot be sent to %s{endpoint}: %s{reason}. Check otel-endpoint",
-                    spans_opts.endpoint, why);
-    x->failing = !taken;
-    if (is_retried(status)) {
+                    spans_opts.endpoint, a.why);
+    x->failing = taken < count;
+    if (a.outcome == COLLECTOR_ASK_AGAIN) {
         x->pause_ms = 2 * x->pause_ms + PAUSE_MS;
         if (x->pause_ms > RETRY_PAUSE_MS_MAX) x->pause_ms = RETRY_PAUSE_MS_MAX;
+        if (x->pause_ms < a.wait_ms) x->pause_ms = a.wait_ms;
         return;
     }
     x->pause_ms = count == BATCH_SPANS ? 0 : PAUSE_MS;
     pthread_mutex_lock(&queue.lock);
     queue.head += count;
-    *(taken ? &queue.exported : &queue.dropped) += count;
+    queue.exported += taken;
+    queue.dropped += count - taken;
     pthread_mutex_unlock(&queue.lock);
 }
 
@@ -319,7 +194,6 @@ static void *run_exporter(void *unused)
 {
     struct exporter x = {.pause_ms = PAUSE_MS};
     rng_secret(&x.salt, sizeof x.salt);
-    (void)parse_endpoint(bytes_of(spans_opts.endpoint), &x.endpoint);
     for (int64_t count; (count = pause_and_count(x.pause_ms)) >= 0;) {
         if (count == 0)
             x.pause_ms = PAUSE_MS;
@@ -341,11 +215,18 @@ static void set_running(bool runs)
 void spans_start(void)
 {
     if (spans_opts.endpoint[0] == 0) return;
+    queue.collector = collector_open();
+    if (queue.collector == NULL) {
+        log_warning("otel",
+                    "no spans are exported: install libcurl (Debian: libcurl4), and restart");
+        return;
+    }
     queue.ring = mem_alloc(MEM_NODE, QUEUE_SPANS * sizeof *queue.ring);
     set_running(true);
     int error = thread_start("otel", run_exporter, NULL, &queue.thread);
     if (error == 0) return;
     set_running(false);
+    collector_close(queue.collector);
     mem_free(MEM_NODE, queue.ring, QUEUE_SPANS * sizeof *queue.ring);
     log_warning("otel", "no spans are exported: the thread did not start: %s{error}",
                 strerror(error));
@@ -356,5 +237,6 @@ void spans_stop(void)
     if (!queue.runs) return;
     set_running(false);
     (void)pthread_join(queue.thread, NULL);
+    collector_close(queue.collector);
     mem_free(MEM_NODE, queue.ring, QUEUE_SPANS * sizeof *queue.ring);
 }

@@ -6,18 +6,16 @@
 
 #include <stdio.h>
 
+#include "node/certificates.h"
 #include "node/cluster/cluster.h"
 #include "node/config/tls.h"
-#include "shard/base/log.h"
 #include "shard/rt/sock.h"
-#include "shard/rt/tls.h"
 
 /* Copies, because the control thread reads them while CONFIG SET may change `bind`. */
 static char bind_texts[CONFIG_BIND_MAX][64];
 static const char *binds[CONFIG_BIND_MAX];
 static struct bus_address announce;
-static struct tls_context *tls; /* Used by the bus; the control thread owns it while it runs. */
-static bool speaks_tls;         /* Set by worker 0 before the control thread starts. */
+static bool speaks_tls; /* Set by worker 0 before the control thread starts. */
 
 uint16_t cluster_bus_port(void)
 {
@@ -55,13 +53,6 @@ static void take_announce(uint32_t binds_count)
     announce = bus_address_of(bytes_of(ip), port != 0 ? (uint16_t)port : cluster_bus_port());
 }
 
-static struct tls_context *read_tls(char *why_out, size_t why_bytes)
-{
-    struct tls_context *made = NULL;
-    const struct tls_files files = tls_files_given();
-    return tls_context_new(&files, &made, why_out, why_bytes) == RC_OK ? made : NULL;
-}
-
 bool cluster_bus_settings(struct bus_opts *out, char *why_out, size_t why_bytes)
 {
     const struct tls_opts *t = &tls_opts;
@@ -70,15 +61,15 @@ bool cluster_bus_settings(struct bus_opts *out, char *why_out, size_t why_bytes)
         t->cert[0] != '\0' && t->key[0] != '\0' && (t->ca_file[0] != '\0' || t->ca_dir[0] != '\0');
     enum bus_mode mode = bus_mode_of(wish(), files, binds, count, why_out, why_bytes);
     if (mode == BUS_MODE_REFUSED) return false;
-    if (mode == BUS_MODE_TLS && (tls = read_tls(why_out, why_bytes)) == NULL) return false;
-    speaks_tls = tls != NULL;
-    tls_files_changed = false;
+    if (mode == BUS_MODE_TLS && !certificates_load(CERTIFICATES_BUS, why_out, why_bytes))
+        return false;
+    speaks_tls = mode == BUS_MODE_TLS;
     take_announce(count);
     *out = (struct bus_opts){.announce = announce.text,
                              .binds = binds,
                              .binds_count = count,
                              .port = cluster_bus_port(),
-                             .tls = tls,
+                             .tls = speaks_tls ? certificates_of(CERTIFICATES_BUS) : NULL,
                              .tls_name_pattern = tls_opts.cluster_name,
                              .plain_anywhere = wish() == BUS_TLS_NO};
     return true;
@@ -89,44 +80,7 @@ bool cluster_bus_speaks_tls(void)
     return speaks_tls;
 }
 
-/* ---- reloading certificates: worker 0 reads them, and the control thread installs them */
-
-struct tls_post {
-    struct loop_post post;
-    struct tls_context *tls;
-};
-
-static void tls_arrives(struct loop_post *post, struct loop *l)
+bool cluster_bus_is_ipv6(void)
 {
-    struct tls_post *p = container_of(post, struct tls_post, post);
-    bus_set_tls(loop_bus(l), p->tls);
-    tls_context_free(tls);
-    tls = p->tls;
-    mem_free(MEM_CLUSTER, p, sizeof *p);
-}
-
-void cluster_bus_cron(void)
-{
-    char why[256] = "";
-    if (!tls_files_changed || !speaks_tls) return;
-    tls_files_changed = false;
-    struct tls_context *made = read_tls(why, sizeof why);
-    if (made == NULL) {
-        log_warning("bus", "certificates are not changed: %s{reason}", why);
-        return;
-    }
-    struct tls_post *p = mem_zalloc(MEM_CLUSTER, sizeof *p);
-    *p = (struct tls_post){.post.run = tls_arrives, .tls = made};
-    if (cluster_post(&p->post)) {
-        log_notice("bus", "certificates were reloaded: new links use them");
-        return;
-    }
-    tls_context_free(made);
-    mem_free(MEM_CLUSTER, p, sizeof *p);
-}
-
-void cluster_bus_free(void)
-{
-    tls_context_free(tls);
-    tls = NULL;
+    return announce.text[0] == '[';
 }

@@ -1,21 +1,18 @@
-/* node/cluster/bus.h: derives the options of the cluster bus from the node's settings, and
- * reloads its certificates. Worker 0 calls these functions unless noted otherwise. */
+/* node/cluster/bus.h: derives the options of the cluster bus from the node's settings. Worker 0
+ * calls these functions unless noted otherwise. */
 #ifndef MOON_NODE_CLUSTER_BUS_H
 #define MOON_NODE_CLUSTER_BUS_H
 
 #include "cluster/bus/bus.h"
 
 /* Fills in where the bus listens and whether it uses TLS, from the current settings. It blocks
- * to read the certificates. The pointers in *out are valid until cluster_bus_free(). On false,
- * why_out says what must be changed. */
+ * to read the certificates. On false, why_out says what must be changed. */
 MUST_CHECK bool cluster_bus_settings(struct bus_opts *out, char *why_out, size_t why_bytes);
-/* Frees what cluster_bus_settings() has loaded. Call it after the bus has been closed. */
-void cluster_bus_free(void);
 /* Returns true if the bus uses TLS, so that certificates decide which nodes may link. Otherwise
  * node/catalog gives the bus its keys. Any thread may call it. */
 bool cluster_bus_speaks_tls(void);
-/* Reloads the TLS files if a TLS setting has changed. Worker 0 calls it about once a second. */
-void cluster_bus_cron(void);
+/* Returns true if the bus announces an IPv6 address. */
+bool cluster_bus_is_ipv6(void);
 uint16_t cluster_bus_port(void);
 
 #endif

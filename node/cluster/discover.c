@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "cluster/membership/membership.h"
+#include "node/cluster/bus.h"
 #include "node/cluster/cluster_priv.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"
@@ -53,7 +54,7 @@ static void add_found(void *ctx, const char *ip)
 static void *resolve_all(void *arg)
 {
     for (struct lookup *k = lookups.at; k < lookups.at + lookups.count; k++)
-        sock_resolve(k->name.host, add_found, k);
+        sock_resolve(k->name.host, cluster_bus_is_ipv6() ? SOCK_IPV6 : SOCK_IPV4, add_found, k);
     atomic_store(&lookups.state, RESOLVED);
     return arg;
 }

@@ -122,7 +122,6 @@ static bool open_part(struct worker *w)
     enum rc rc =
         config.cluster_enabled ? open_thread(why, sizeof why) : open_solo(w, why, sizeof why);
     if (rc == RC_OK) return true;
-    cluster_bus_free();
     log_warning("start", "%s: %s{error}",
                 config.cluster_enabled ? "cannot begin cluster mode" : "cannot open the Raft log",
                 why[0] != '\0' ? why : rc_text(rc));
@@ -138,7 +137,6 @@ static void close_files(struct worker *w)
     loop_stop(control.loop);
     control.loop = NULL;
     (void)pthread_join(control.thread, NULL);
-    cluster_bus_free();
 }
 
 bool cluster_post(struct loop_post *post)
@@ -200,7 +198,6 @@ static void cron(struct worker *w, int64_t now_ms)
         ctl_tick(solo, reactor_mono_ms(&w->shard.reactor));
     }
     if (control.loop == NULL) return;
-    cluster_bus_cron();
     struct self_post *p = mem_zalloc(MEM_CLUSTER, sizeof *p);
     p->post.run = self_arrives;
     p->settings = membership_settings();
@@ -308,7 +305,6 @@ bool cluster__move_log_to_thread(struct worker *w, char *why_out, size_t why_byt
         loop_post(control.loop, &loaded);
         return true;
     }
-    cluster_bus_free();
     config.cluster_enabled = false; /* Keeps slot maps from being handed out. */
     cluster__drop_map();
     if (open_solo(w, why, sizeof why) != RC_OK)

@@ -6,14 +6,12 @@
 #include "shard/rt/tls.h"
 
 struct tls_opts tls_opts;
-bool tls_files_changed;
 
 NAMES(ask_names, {"no", TLS_ASK_NO}, {"yes", TLS_ASK_YES}, {"optional", TLS_ASK_OPTIONAL});
 NAMES(user_names, {"off", TLS_USER_OFF}, {"CN", TLS_USER_CN}, {"URI", TLS_USER_URI});
 
-struct tls_files tls_files_given(void)
+struct tls_files tls_files_of(const struct tls_opts *t)
 {
-    const struct tls_opts *t = &tls_opts;
     return (struct tls_files){.cert = t->cert,
                               .key = t->key,
                               .key_pass = t->key_pass,
@@ -30,27 +28,18 @@ static void apply_tls_cluster(void)
     tls_opts.cluster_given = config__source_of("tls-cluster") != FROM_PRESET;
 }
 
-static void note_files_changed(void)
-{
-    tls_files_changed = true;
-}
-
-/* Defines a setting that both the client listener and the cluster bus use. */
-#define FILE_OF_BOTH(n, field, ...)                                                                \
-    TEXT(n, tls_opts.field, "", LIVE, .applied = note_files_changed, __VA_ARGS__)
-
 // clang-format off
 static const struct directive rows[] = {
     U32("tls-port", config.tls_port, "0", 0, 65535, LIVE, .listens = true),
-    FILE_OF_BOTH("tls-cert-file", cert, NONE),
-    FILE_OF_BOTH("tls-key-file", key, NONE),
-    FILE_OF_BOTH("tls-key-file-pass", key_pass, .sensitive = true),
-    FILE_OF_BOTH("tls-client-cert-file", client_cert, NONE),
-    FILE_OF_BOTH("tls-client-key-file", client_key, NONE),
-    FILE_OF_BOTH("tls-client-key-file-pass", client_key_pass, .sensitive = true),
-    FILE_OF_BOTH("tls-ca-cert-file", ca_file, NONE),
-    FILE_OF_BOTH("tls-ca-cert-dir", ca_dir, NONE),
-    FILE_OF_BOTH("tls-ciphersuites", ciphersuites, NONE),
+    TEXT("tls-cert-file", tls_opts.cert, "", LIVE),
+    TEXT("tls-key-file", tls_opts.key, "", LIVE),
+    TEXT("tls-key-file-pass", tls_opts.key_pass, "", LIVE, .sensitive = true),
+    TEXT("tls-client-cert-file", tls_opts.client_cert, "", LIVE),
+    TEXT("tls-client-key-file", tls_opts.client_key, "", LIVE),
+    TEXT("tls-client-key-file-pass", tls_opts.client_key_pass, "", LIVE, .sensitive = true),
+    TEXT("tls-ca-cert-file", tls_opts.ca_file, "", LIVE),
+    TEXT("tls-ca-cert-dir", tls_opts.ca_dir, "", LIVE),
+    TEXT("tls-ciphersuites", tls_opts.ciphersuites, "", LIVE),
     TEXT("tls-dh-params-file", tls_opts.dh_params, "", LIVE),
     TEXT("tls-protocols", tls_opts.protocols, "", LIVE),
     TEXT("tls-ciphers", tls_opts.ciphers, "", LIVE),

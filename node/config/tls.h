@@ -26,11 +26,8 @@ struct tls_opts {
     char cluster_name[256];
 };
 extern struct tls_opts tls_opts;
-/* Set when a certificate or key setting changes. The cluster bus clears the flag on worker 0
- * when it reloads the files. */
-extern bool tls_files_changed;
 
 struct tls_files; /* Defined in shard/rt/tls.h. */
-struct tls_files tls_files_given(void);
+struct tls_files tls_files_of(const struct tls_opts *t);
 
 #endif

@@ -16,7 +16,7 @@
 #include "node/http/http_priv.h"
 #include "shard/base/clock.h"
 
-#define ARGS_MAX 24u
+#define ARGS_MAX 32u
 #define VARIABLES_MAX 64u
 #define PRINTED_BYTES_MAX (1u << 20) /* Kept per output stream; the rest is dropped. */
 #define CHECK_MS 100
@@ -26,7 +26,7 @@ enum { OUTPUT, MESSAGES, STREAMS };
 
 struct child {
     const char *action;
-    struct buf words, password; /* NUL-terminated strings, one after another. */
+    struct buf words, variables; /* NUL-terminated strings, one after another. */
     atomic_bool cancelled;
     pthread_mutex_t lock; /* Guards the fields below. */
     int64_t started_ms, ended_ms;
@@ -46,22 +46,22 @@ struct child *child_new(const char *action)
     struct child *c = mem_alloc(MEM_CONN, sizeof *c);
     *c = (struct child){.action = action,
                         .words.tag = MEM_CONN,
-                        .password.tag = MEM_CONN,
+                        .variables.tag = MEM_CONN,
                         .lock = PTHREAD_MUTEX_INITIALIZER,
                         .started_ms = wall_ms(),
                         .printed = {{.tag = MEM_CONN}, {.tag = MEM_CONN}}};
     return c;
 }
 
-static void forget_password(struct child *c)
+static void forget_variables(struct child *c)
 {
-    if (c->password.len > 0) explicit_bzero(c->password.data, c->password.len);
-    buf_free(&c->password);
+    if (c->variables.len > 0) explicit_bzero(c->variables.data, c->variables.len);
+    buf_free(&c->variables);
 }
 
 void child_free(struct child *c)
 {
-    forget_password(c);
+    forget_variables(c);
     buf_free(&c->words);
     buf_free(&c->printed[OUTPUT]);
     buf_free(&c->printed[MESSAGES]);
@@ -78,10 +78,9 @@ void child_add(struct child *c, const char *fmt, ...)
     buf_add(&c->words, word, strlen(word) + 1);
 }
 
-void child_set_password(struct child *c, struct bytes password)
+void child_set(struct child *c, const char *name, struct bytes value)
 {
-    buf_addf(&c->password, "MOONCTL_AUTH=%.*s", (int)password.len, (const char *)password.data);
-    buf_add_byte(&c->password, 0);
+    buf_addf(&c->variables, "%s=%.*s%c", name, (int)value.len, (const char *)value.data, 0);
 }
 
 /* ---- Starting the process */
@@ -94,16 +93,16 @@ static void find_moonctl(char *path, size_t cap)
     memcpy(slash != NULL ? slash + 1 : path, "moonctl", sizeof "moonctl");
 }
 
-/* Passes on the environment variables that the child needs for S3 and temporary files. Login
+/* Passes on the environment variables that the child needs for S3. Login
  * credentials in the node's own environment must not reach the child. */
 static void choose_variables(struct child *c, char **out)
 {
     static char progress[] = "MOONCTL_PROGRESS=yes";
-    static const char *const passed[] = {"AWS_", "HOME=", "TMPDIR=", "SSL_CERT_",
-                                         "LD_LIBRARY_PATH="};
+    static const char *const passed[] = {"AWS_", "HOME=", "SSL_CERT_", "LD_LIBRARY_PATH="};
     uint32_t count = 0;
     out[count++] = progress;
-    if (c->password.len > 0) out[count++] = (char *)c->password.data;
+    for (size_t at = 0; at < c->variables.len; at += strlen(out[count++]) + 1)
+        out[count] = (char *)c->variables.data + at;
     for (char **v = environ; *v != NULL && count + 1 < VARIABLES_MAX; v++)
         for (size_t i = 0; i < COUNT_OF(passed); i++)
             if (strncmp(*v, passed[i], strlen(passed[i])) == 0) out[count++] = *v;
@@ -196,7 +195,7 @@ void child_run(struct child *c, int64_t deadline_ms)
     int error = pipe2(output, O_CLOEXEC) != 0 || pipe2(messages, O_CLOEXEC) != 0
                     ? errno
                     : spawn(c, path, (const int[]){output[1], messages[1]}, &pid);
-    forget_password(c);
+    forget_variables(c);
     if (output[1] >= 0) (void)close(output[1]);
     if (messages[1] >= 0) (void)close(messages[1]);
     int code = error == 0 ? watch(c, pid, (const int[]){output[0], messages[0]}, deadline_ms) : 127;
@@ -204,9 +203,9 @@ void child_run(struct child *c, int64_t deadline_ms)
     if (messages[0] >= 0) (void)close(messages[0]);
     pthread_mutex_lock(&c->lock);
     if (error != 0)
-        buf_addf(&c->printed[MESSAGES],
-                 "Cannot run %s: %s. moonctl and moon belong into one folder.\n", path,
-                 strerror(error));
+        buf_addf(&c->printed[MESSAGES], "Cannot run %s: %s. %s\n", path, strerror(error),
+                 error == EACCES ? "Under systemd, add it to the unit's ExecPaths."
+                                 : "moonctl and moon belong into one folder.");
     c->line_start = c->printed[MESSAGES].len;
     c->exit_code = code;
     c->ended_ms = wall_ms();

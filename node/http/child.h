@@ -12,8 +12,8 @@ struct child *child_new(const char *action);
 void child_free(struct child *c);
 /* Appends one argument. */
 void child_add(struct child *c, const char *fmt, ...) PRINTF_LIKE(2, 3);
-/* The password travels in the environment, which other users of the machine cannot read. */
-void child_set_password(struct child *c, struct bytes password);
+/* Sets a variable. Secrets travel in the environment, which other users of the machine cannot read. */
+void child_set(struct child *c, const char *name, struct bytes value);
 
 /* Runs the process and returns when it has ended. The process is told to stop at the deadline,
  * when the run is cancelled, and when the node stops. */

@@ -8,54 +8,38 @@
 
 #define BATCH_COMMANDS_MAX 10000u
 
-json_t *http_json_parse(struct bytes text, json_error_t *error_out)
+json_ref http_json_parse(struct bytes text, struct arena *arena, struct buf *why)
 {
-    /* A file saved on Windows may begin with a byte order mark. */
     (void)fields_skip(&text, "\xef\xbb\xbf");
-    return json_loadb(text.len > 0 ? (const char *)text.data : "", text.len, JSON_ALLOW_NUL,
-                      error_out);
+    struct json_parsed parsed = json_parse(text, arena);
+    if (parsed.value == NULL && why != NULL) json_say_error(why, text, &parsed);
+    return parsed.value;
 }
 
-/* The sizes are those of jansson's nodes. A string is held twice while it is read. */
-size_t http_json_bytes(struct bytes text)
+struct bytes http_json_text(json_ref object, const char *name, const char *preset)
 {
-    size_t bytes = 2 * text.len;
-    bool in_string = false;
-    for (size_t i = 0; i < text.len; i++) {
-        uint8_t c = text.data[i];
-        if (c == '"') in_string = !in_string;
-        if (in_string)
-            i += c == '\\';
-        else
-            bytes += c == '{' ? 256 : c == '[' ? 192 : c == ',' || c == ':' ? 64 : 0;
-    }
-    return bytes;
+    return json_text_or(json_get(object, name), preset);
 }
 
-static struct bytes string_of(const json_t *string)
+bool http_json_is_true(json_ref object, const char *name)
 {
-    return bytes_view(json_string_value(string), json_string_length(string));
+    json_ref member = json_get(object, name);
+    return member != NULL && *member == TAG_TRUE;
 }
 
-struct bytes http_json_text(const json_t *object, const char *name, const char *preset)
+static bool read_argument(json_ref word, struct buf *out)
 {
-    const json_t *member = json_object_get(object, name);
-    return json_is_string(member) ? string_of(member) : bytes_of(preset);
-}
-
-static bool read_argument(const json_t *word, struct buf *out)
-{
-    char number[NUM_DOUBLE_TEXT_MAX];
-    const json_t *encoded = json_object_get(word, "base64");
+    char number[JSON_NUMBER_TEXT_MAX];
+    json_ref encoded = json_get(word, "base64");
     out->len = 0;
-    if (json_is_string(word))
-        buf_add_bytes(out, string_of(word));
-    else if (json_is_integer(word))
-        buf_add(out, number, num_format_i64(number, json_integer_value(word)));
-    else if (json_is_real(word))
-        buf_add(out, number, num_format_double(number, json_real_value(word)));
+    if (json_is(word, KIND_STRING))
+        buf_add_bytes(out, json_string_of(word));
+    else if (json_is(word, KIND_INTEGER))
+        buf_add(out, number, json_format_number(number, word));
+    else if (json_is(word, KIND_NUMBER))
+        buf_add(out, number, num_format_double(number, json_number(word)));
     else
-        return json_is_string(encoded) && base64_decode(out, string_of(encoded));
+        return json_is(encoded, KIND_STRING) && base64_decode(out, json_string_of(encoded));
     return true;
 }
 
@@ -72,10 +56,10 @@ static const char *why_refused(const struct http_command *c, bool lasting)
     return NULL;
 }
 
-const char *http_command_encode(const json_t *words, bool lasting, struct buf *out,
+const char *http_command_encode(json_ref words, bool lasting, struct buf *out,
                                 struct http_command *command_out)
 {
-    uint32_t argc = (uint32_t)json_array_size(words);
+    uint32_t argc = json_is(words, KIND_ARRAY) ? json_count(words) : 0;
     const char *why =
         argc == 0 ? "a command is an array of words, as in {\"command\": [\"GET\", \"key\"]}"
                   : NULL;
@@ -85,8 +69,10 @@ const char *http_command_encode(const json_t *words, bool lasting, struct buf *o
     struct buf word;
     buf_init(&word, MEM_CONN);
     reply_array(&writer, argc);
-    for (uint32_t i = 0; i < argc && why == NULL; i++) {
-        if (!read_argument(json_array_get(words, i), &word))
+    struct json_iter it;
+    if (argc > 0) json_begin(&it, words, 0);
+    for (uint32_t i = 0; why == NULL && json_next(&it); i++) {
+        if (!read_argument(it.value, &word))
             why = "an argument is a string, a number or {\"base64\": \"…\"}";
         if (i == 0) spec = commands_find(buf_bytes(&word));
         if (i == 1 && spec != NULL && spec->subs_count > 0)
@@ -108,7 +94,7 @@ static bool select_scope(struct exchange *x)
 {
     struct resp_value reply;
     struct bytes scope = http_json_text(x->json, "scope", "");
-    if (json_object_get(x->json, "scope") == NULL) return true;
+    if (json_get(x->json, "scope") == NULL) return true;
     if (!config.cluster_enabled)
         return bytes_is(scope, "cluster") ||
                http__refuse(x, 400, "This node is in no cluster, so \"scope\" can name no node.");
@@ -129,16 +115,16 @@ bool http__select_db(struct exchange *x)
 {
     char number[NUM_I64_TEXT_MAX];
     struct resp_value reply;
-    const json_t *db = json_object_get(x->json, "db");
-    if (db != NULL && !json_is_integer(db))
+    json_ref db = json_get(x->json, "db");
+    int64_t index = 0;
+    if (db != NULL && !json_integer_of(db, &index))
         return http__refuse(x, 400, "\"db\" must be a whole number.");
-    if (json_integer_value(db) == 0) return select_scope(x);
-    LINK_ADD(&x->upstream, BYTES_LIT("SELECT"),
-             bytes_view(number, num_format_i64(number, json_integer_value(db))));
+    if (index == 0) return select_scope(x);
+    LINK_ADD(&x->upstream, BYTES_LIT("SELECT"), bytes_view(number, num_format_i64(number, index)));
     return http__good_reply(x, &reply) && select_scope(x);
 }
 
-static bool add_command(struct exchange *x, const json_t *words, size_t index)
+static bool add_command(struct exchange *x, json_ref words, size_t index)
 {
     struct http_command command;
     const char *why = http_command_encode(words, false, &x->upstream.out, &command);
@@ -164,22 +150,22 @@ static void respond_with_replies(struct exchange *x, const char *before, size_t 
 
 void http__command(struct exchange *x)
 {
-    if (http__select_db(x) && add_command(x, json_object_get(x->json, "command"), 0))
+    if (http__select_db(x) && add_command(x, json_get(x->json, "command"), 0))
         respond_with_replies(x, "{\"reply\":", 1, "}");
 }
 
 void http__batch(struct exchange *x)
 {
-    const json_t *commands = json_object_get(x->json, "commands");
-    size_t count = json_array_size(commands);
-    if (!json_is_array(commands) || count > BATCH_COMMANDS_MAX) {
+    json_ref commands = json_get(x->json, "commands");
+    size_t count = json_is(commands, KIND_ARRAY) ? json_count(commands) : 0;
+    if (!json_is(commands, KIND_ARRAY) || count > BATCH_COMMANDS_MAX) {
         (void)http__refuse(x, 400,
                            "Send {\"commands\": [[\"GET\", \"a\"], …]} with at most %u commands.",
                            BATCH_COMMANDS_MAX);
         return;
     }
     if (!http__select_db(x)) return;
-    for (size_t i = 0; i < count; i++)
-        if (!add_command(x, json_array_get(commands, i), i)) return;
+    JSON_EACH (it, commands)
+        if (!add_command(x, it.value, it.index)) return;
     respond_with_replies(x, "{\"replies\":[", count, "]}");
 }

@@ -3,9 +3,7 @@
 #ifndef MOON_NODE_HTTP_COMMANDS_H
 #define MOON_NODE_HTTP_COMMANDS_H
 
-#include <jansson.h>
-
-#include "shard/base/buf.h"
+#include "engines/json/text.h"
 
 struct http_command {
     const char *name;      /* The full name, such as "config|set"; empty for an unknown command. */
@@ -14,15 +12,18 @@ struct http_command {
 };
 /* Appends the command to `out` as RESP. `lasting` says that the connection can carry pushes.
  * Returns NULL, or the reason for refusing the command. */
-const char *http_command_encode(const json_t *words, bool lasting, struct buf *out,
+const char *http_command_encode(json_ref words, bool lasting, struct buf *out,
                                 struct http_command *command_out);
-/* Estimates the memory that the parsed JSON will take, which can be 80 times the size of its
- * text. */
-size_t http_json_bytes(struct bytes text);
-#define HTTP_JSON_BYTES_MAX (96u << 20)
-/* The caller owns the result. On failure it returns NULL and fills *error_out. */
-json_t *http_json_parse(struct bytes text, json_error_t *error_out);
+/* Returns the memory that the parsed value can take. */
+static inline size_t http_json_bytes(struct bytes text)
+{
+    return 2 * text.len;
+}
+/* Parses a text that may begin with a byte order mark. The value is in the arena. On failure it returns NULL, and appends the reason
+ * to `why` unless that is NULL. */
+json_ref http_json_parse(struct bytes text, struct arena *arena, struct buf *why);
 /* Returns the text of a member, or `preset` if the member is missing or is not a string. */
-struct bytes http_json_text(const json_t *object, const char *name, const char *preset);
+struct bytes http_json_text(json_ref object, const char *name, const char *preset);
+bool http_json_is_true(json_ref object, const char *name);
 
 #endif

@@ -46,7 +46,8 @@ struct exchange {
     struct http_request request;
     struct http_policy policy;
     struct http_credentials who;
-    json_t *json;             /* The body of a POST, which is always an object. */
+    json_ref json; /* The body of a POST, which is always an object. */
+    struct arena json_arena;
     struct link upstream;     /* The connection to a worker, logged in as `who`. */
     int64_t deadline_ms;      /* The deadline for the worker's replies. */
     struct buf headers, body; /* The response being built. */

@@ -230,7 +230,7 @@ void http__session_show(struct exchange *x)
 
 void http__session_begin(struct exchange *x)
 {
-    if (!json_is_string(json_object_get(x->json, "password")) ||
+    if (!json_is(json_get(x->json, "password"), KIND_STRING) ||
         !set_password(&x->who, http_json_text(x->json, "user", ""),
                       http_json_text(x->json, "password", ""))) {
         (void)http__refuse(

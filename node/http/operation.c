@@ -9,13 +9,17 @@
 
 #include <ctype.h>
 #include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
 
+#include "node/cluster/bus.h"
 #include "node/config/tls.h"
 #include "node/http/child.h"
 #include "node/node.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"
 #include "shard/rt/sock.h"
+#include "shard/rt/tls.h"
 
 enum { PLACE = 1, BACKUP = 2, NODE = 4, ASKS = 8, ONLY_READS = 16 };
 static const struct action {
@@ -69,6 +73,13 @@ static void backup_place(char *out, size_t cap)
     (void)snprintf(out, cap, "%s%s%s", as_given ? "" : node.dir, as_given ? "" : "/", url);
 }
 
+/* Returns where moonctl may unpack a backup. In a container, the data directory may be the only place to write. */
+static const char *work_place(void)
+{
+    const char *given = getenv("TMPDIR"), *usual = given != NULL && given[0] != 0 ? given : "/tmp";
+    return access(usual, W_OK | X_OK) == 0 ? usual : node.dir;
+}
+
 static bool is_backup_name(struct bytes name)
 {
     for (size_t i = 0; i < name.len; i++)
@@ -98,26 +109,40 @@ static bool add_restore_options(struct exchange *x, struct child *c)
     else if (!bytes_is(mode, "refuse"))
         return http__refuse(x, 400, "\"existing\" must be \"refuse\", \"merge\" or \"replace\".");
     for (size_t i = 0; i < COUNT_OF(options); i++) {
-        const json_t *given = json_object_get(x->json, options[i]);
+        json_ref given = json_get(x->json, options[i]);
         struct bytes value = http_json_text(x->json, options[i], "");
-        if (given != NULL && (!json_is_string(given) || value.len > 4096 ||
+        if (given != NULL && (!json_is(given, KIND_STRING) || value.len > 4096 ||
                               memchr(value.data, 0, value.len) != NULL))
             return http__refuse(x, 400, "\"%s\" must be a short text without a zero byte.",
                                 options[i]);
-        if (value.len > 0) child_add(c, "--%s=%s", options[i], json_string_value(given));
+        if (value.len > 0)
+            child_add(c, "--%s=%.*s", options[i], (int)value.len, (const char *)value.data);
     }
     return true;
 }
 
 /* ---- how moonctl reaches the node */
 
+#define FOUR(text) text text text text
+#define NODE_ID_PATTERN FOUR(FOUR("[0-9a-f][0-9a-f]") "[0-9a-f][0-9a-f]")
+
+/* moonctl connects by IP address, which certificates seldom name. It knows this node by its certificate, and other members as the
+ * cluster bus does: by their authority, and by a node id or tls-cluster-name. Where a client certificate is optional it shows none, because the
+ * node's own may be for servers only. */
 static void add_tls(struct child *c, const struct tls_opts *t)
 {
-    bool has_own = t->client_cert[0] != 0;
-    child_add(c, "--tls");
+    bool has_own = t->client_cert[0] != 0 && t->client_key[0] != 0;
+    child_add(c, "--known-cert=%s", t->cert);
     if (t->ca_file[0] != 0) child_add(c, "--cacert=%s", t->ca_file);
+    if (t->ca_dir[0] != 0) child_add(c, "--cacertdir=%s", t->ca_dir);
+    if (cluster_bus_speaks_tls())
+        child_add(c, "--name-pattern=" NODE_ID_PATTERN " %s", t->cluster_name);
+    else if (t->ca_file[0] != 0 || t->ca_dir[0] != 0)
+        child_add(c, "--name-pattern=*");
+    if (t->ask == TLS_ASK_OPTIONAL) return;
     child_add(c, "--cert=%s", has_own ? t->client_cert : t->cert);
     child_add(c, "--key=%s", has_own ? t->client_key : t->key);
+    child_set(c, "MOONCTL_KEY_PASS", bytes_of(has_own ? t->client_key_pass : t->key_pass));
 }
 
 /* Adds a member's address to moonctl's arguments. The address comes from CLUSTER NODES, so the
@@ -172,7 +197,7 @@ static bool add_login(struct exchange *x, struct child *c)
     if (x->who.kind == HTTP_SECRET && password.len > 0 &&
         !bytes_equal(password, bytes_of(http_opts.secret))) {
         child_add(c, "--user=default");
-        child_set_password(c, password);
+        child_set(c, "MOONCTL_AUTH", password);
     }
     if (x->who.kind != HTTP_PASSWORD) return true;
     sha256_text(password, hash);
@@ -182,7 +207,7 @@ static bool add_login(struct exchange *x, struct child *c)
     }
     child_add(c, "--user=%s", x->who.user);
     /* A user with nopass accepts any password. */
-    child_set_password(c, password.len > 0 ? password : BYTES_LIT("-"));
+    child_set(c, "MOONCTL_AUTH", password.len > 0 ? password : BYTES_LIT("-"));
     return true;
 }
 
@@ -191,6 +216,7 @@ static bool add_words(struct exchange *x, struct child *c, const struct action *
     for (size_t i = 0; i < COUNT_OF(a->words) && a->words[i] != NULL; i++)
         child_add(c, "%s", a->words[i]);
     if ((a->flags & (PLACE | BACKUP)) && !add_place(x, c, a->flags & BACKUP)) return false;
+    if (a->flags & BACKUP) child_set(c, "TMPDIR", bytes_of(work_place()));
     if (a->flags & ONLY_READS) {
         child_add(c, "--output=json");
         return true;
@@ -268,21 +294,22 @@ static void start_change(struct exchange *x, struct child *c, const struct actio
 void http__operation_begin(struct exchange *x)
 {
     const struct action *a = actions;
-    const json_t *dry_run = json_object_get(x->json, "dry_run");
+    json_ref dry_run = json_get(x->json, "dry_run");
     while (a < actions + COUNT_OF(actions) &&
            !bytes_is(http_json_text(x->json, "action", ""), a->name))
         a++;
     if (!may_operate(x)) return;
-    if (a == actions + COUNT_OF(actions) || (dry_run != NULL && !json_is_boolean(dry_run))) {
+    if (a == actions + COUNT_OF(actions) || (dry_run != NULL && !json_is(dry_run, KIND_BOOLEAN))) {
         (void)http__refuse(x, 400,
                            "\"action\" must be rebalance, failover, drain, remove, backup, verify, "
                            "list or restore, and \"dry_run\" true or false.");
         return;
     }
+    bool is_plan = http_json_is_true(x->json, "dry_run");
     struct child *c = child_new(a->name);
-    if (!add_words(x, c, a, json_is_true(dry_run))) {
+    if (!add_words(x, c, a, is_plan)) {
         child_free(c);
-    } else if (json_is_true(dry_run) || (a->flags & ONLY_READS)) {
+    } else if (is_plan || (a->flags & ONLY_READS)) {
         child_run(c, x->deadline_ms);
         add_answer(x, c);
         child_free(c);

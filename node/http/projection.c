@@ -85,9 +85,9 @@ static bool find_keys(struct projection *p)
     struct exchange *x = p->x;
     struct resp_value found;
     char number[NUM_I64_TEXT_MAX];
-    const json_t *given = json_object_get(x->json, "limit");
-    int64_t limit = given != NULL ? json_integer_value(given) : POINTS_PRESET;
-    if (limit < 1 || limit > POINTS_MAX)
+    json_ref given = json_get(x->json, "limit");
+    int64_t limit = POINTS_PRESET;
+    if ((given != NULL && !json_integer_of(given, &limit)) || limit < 1 || limit > POINTS_MAX)
         return http__refuse(x, 400, "\"limit\" must be from 1 to %d.", POINTS_MAX);
     LINK_ADD(&x->upstream, BYTES_LIT("FT.SEARCH"), p->index, http_json_text(x->json, "query", "*"),
              BYTES_LIT("NOCONTENT"), BYTES_LIT("LIMIT"), BYTES_LIT("0"),

@@ -141,17 +141,16 @@ static bool read_body(struct exchange *x)
         return false;
     if (!read_until(x, HTTP_BODY_DONE, BODY_MS)) return false;
     if (!is_post) return true;
-    json_error_t error;
-    size_t json_bytes = http_json_bytes(buf_bytes(&r->body));
-    if (json_bytes > HTTP_JSON_BYTES_MAX)
-        return http__refuse(x, 413, "The body has too many values. Send several smaller requests.");
-    if (!work_memory_resize(&x->request.memory, r->body.cap + json_bytes))
+    if (!work_memory_resize(&x->request.memory, r->body.cap + http_json_bytes(buf_bytes(&r->body))))
         return refuse_for_memory(x);
-    x->json = http_json_parse(buf_bytes(&r->body), &error);
+    struct buf why = {.tag = MEM_CONN};
+    x->json = http_json_parse(buf_bytes(&r->body), &x->json_arena, &why);
     if (x->json == NULL)
-        return http__refuse(x, 400, "The body is not JSON: line %d, column %d: %s.", error.line,
-                            error.column, error.text);
-    return json_is_object(x->json) ||
+        (void)http__refuse(x, 400, "The body is not JSON: %.*s.", (int)why.len,
+                           (const char *)why.data);
+    buf_free(&why);
+    if (x->json == NULL) return false;
+    return json_is(x->json, KIND_OBJECT) ||
            http__refuse(x, 400, "The body must be a JSON object, as {\"command\": [\"PING\"]}.");
 }
 
@@ -182,13 +181,14 @@ bool http__exchange(struct http_stream *s)
         if (!http__receive(s, deadline_ms)) return false;
     struct exchange x = {.stream = s};
     http_request_init(&x.request);
+    arena_init(&x.json_arena);
     link_init(&x.upstream, HTTP_COMMANDS_MS);
     buf_init(&x.headers, MEM_CONN);
     buf_init(&x.body, MEM_CONN);
     answer(&x);
     http__leave(s);
     s->idle_since_ms = http__now_ms();
-    json_decref(x.json);
+    arena_free(&x.json_arena);
     buf_free(&x.body);
     buf_free(&x.headers);
     link_close(&x.upstream);

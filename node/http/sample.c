@@ -25,10 +25,10 @@ static bool receive_reply(struct sample *s, struct resp_value *out)
 /* Leaves *out as it is if the request has no such member. */
 static bool read_number(struct exchange *x, const char *name, uint32_t max, uint32_t *out)
 {
-    const json_t *member = json_object_get(x->json, name);
+    json_ref member = json_get(x->json, name);
     if (member == NULL) return true;
-    json_int_t n = json_integer_value(member);
-    if (!json_is_integer(member) || n < 0 || n > max)
+    int64_t n;
+    if (!json_integer_of(member, &n) || n < 0 || n > max)
         return http__refuse(x, 400, "\"%s\" must be a whole number from 0 to %u.", name, max);
     *out = (uint32_t)n;
     return true;
@@ -38,7 +38,7 @@ void http__sample(struct exchange *x)
 {
     struct loader loader = {.x = x,
                             .sample = {.sizes = SAMPLE_DEFAULT_SIZES,
-                                       .removes = json_is_true(json_object_get(x->json, "remove")),
+                                       .removes = http_json_is_true(x->json, "remove"),
                                        .send = send_command,
                                        .receive = receive_reply}};
     struct sample *s = &loader.sample;

@@ -7,6 +7,7 @@
 #include <unistd.h>
 
 #include "node/admin/info.h"
+#include "node/certificates.h"
 #include "node/cluster/cluster.h"
 #include "node/config/tls.h"
 #include "shard/base/hash.h"
@@ -21,9 +22,8 @@
 #define HELD_MAX 224u
 #define HELD_BY_ONE_MAX 128u
 #define STACK_BYTES (2u << 20)
-#define BIND_WAIT_MS 2000u      /* A node that was just killed may still hold the port. */
-#define ACCEPT_PAUSE_MS 100     /* The pause when no file descriptor is left. */
-#define CERTIFICATE_AGE_MS 2000 /* After this time the next connection reads the files again. */
+#define BIND_WAIT_MS 2000u  /* A node that was just killed may still hold the port. */
+#define ACCEPT_PAUSE_MS 100 /* The pause when no file descriptor is left. */
 
 struct http_opts http_opts;
 
@@ -41,9 +41,6 @@ static struct {
     int stop[2]; /* stop[0] becomes readable when the node stops. */
     pthread_t thread;
     bool runs;
-    struct tls_context *certificate;
-    int64_t certificate_read_ms;
-    bool certificate_failed;
     struct connection connections[CONNECTIONS_MAX];
 } server;
 /* Keeps a connection's thread from closing its descriptor while the accepting thread shuts that
@@ -95,31 +92,14 @@ void http__leave(struct http_stream *s)
     s->holder = 0;
 }
 
-/* Reads the certificate files. If they cannot be used, the previous certificate stays. */
 static bool read_certificate(void)
 {
-    char why[400] = "out of memory";
-    config_lock();
-    const struct tls_opts t = tls_opts;
-    config_unlock();
-    const struct tls_files files = {
-        .cert = t.cert, .key = t.key, .key_pass = t.key_pass, .ciphersuites = t.ciphersuites};
-    const struct tls_clients rules = {
-        .ask = TLS_ASK_NO, .protocols = t.protocols, .ciphers = t.ciphers};
-    struct tls_context *fresh = NULL;
-    bool failed = tls_clients_new(&files, &rules, &fresh, why, sizeof why) != RC_OK;
-    if (!failed && tls_seconds_left(fresh) <= 0) {
-        (void)snprintf(why, sizeof why, "the certificate %s has expired", t.cert);
-        tls_context_free(fresh);
-        failed = true;
-    }
-    if (failed && !server.certificate_failed) log_warning("admin", "admin-tls: %s{reason}", why);
-    server.certificate_failed = failed;
-    server.certificate_read_ms = http__now_ms();
-    if (failed) return false;
-    tls_context_free(server.certificate);
-    server.certificate = fresh;
-    return true;
+    char why[400];
+    bool loaded = certificates_load(CERTIFICATES_ADMIN, why, sizeof why);
+    if (loaded && tls_seconds_left(certificates_of(CERTIFICATES_ADMIN)) > 0) return true;
+    if (loaded) (void)snprintf(why, sizeof why, "the certificate %s has expired", tls_opts.cert);
+    log_warning("admin", "admin-tls: %s{reason}", why);
+    return false;
 }
 
 static void *serve_connection(void *arg)
@@ -186,9 +166,7 @@ static bool start_connection(int fd)
     sock_local_name(fd, s->local, sizeof s->local);
     sock_set_nodelay(fd);
     if (http_opts.tls) {
-        if (http__now_ms() - server.certificate_read_ms > CERTIFICATE_AGE_MS)
-            (void)read_certificate();
-        s->tls = tls_new(server.certificate, true);
+        s->tls = tls_new(certificates_of(CERTIFICATES_ADMIN), true);
         if (s->tls == NULL) return false;
     }
     atomic_store(&c->busy, true);
@@ -289,7 +267,6 @@ static void close_listeners(void)
 void http_start(void)
 {
     if (server.listener_count == 0) return;
-    json_object_seed(0); /* This must happen before several threads use the library. */
     int error = -sock_pair(server.stop);
     if (error == 0) error = thread_start("admin", accept_connections, NULL, &server.thread);
     server.runs = error == 0;

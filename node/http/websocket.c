@@ -122,23 +122,21 @@ static void hold_memory(struct websocket *ws, size_t more)
 
 static void pass_on_message(struct websocket *ws)
 {
-    json_error_t error;
-    size_t json_bytes = http_json_bytes(buf_bytes(&ws->message));
+    struct arena arena;
     if (!utf8_is_valid(buf_bytes(&ws->message)))
         close_with(ws, NOT_UTF8, "The message is not UTF-8.");
-    if (json_bytes > HTTP_JSON_BYTES_MAX)
-        close_with(ws, TOO_BIG, "The message has too many values.");
-    hold_memory(ws, json_bytes);
+    hold_memory(ws, http_json_bytes(buf_bytes(&ws->message)));
     if (ws->closed) return;
-    json_t *message = http_json_parse(buf_bytes(&ws->message), &error);
+    arena_init(&arena);
+    json_ref message = http_json_parse(buf_bytes(&ws->message), &arena, NULL);
     struct awaited *a = &ws->queue[(ws->head + ws->count++) % QUEUE_MAX];
     a->confirmed = 0;
-    a->refusal = http_command_encode(json_object_get(message, "command"), true,
-                                     &ws->x->upstream.out, &a->command);
+    a->refusal =
+        http_command_encode(json_get(message, "command"), true, &ws->x->upstream.out, &a->command);
     /* The node ignores a second MONITOR without a reply. */
     if (ws->monitors && a->command.argc == 1 && (a->command.traits & TRAIT_MONITORS))
         a->refusal = "MONITOR is already on";
-    json_decref(message);
+    arena_free(&arena);
     buf_free(&ws->message);
     answer_refused(ws);
 }

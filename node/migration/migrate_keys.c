@@ -115,8 +115,14 @@ static bool greet(struct migration *m)
     struct resp_value v;
     char host[256];
     (void)snprintf(host, sizeof host, "%.*s", (int)m->host.len, (const char *)m->host.data);
-    if (!link_connect(&m->there, host, m->port))
-        return fail(m, "IOERR error or timeout connecting to the client", bytes_view("", 0));
+    if (!link_connect(&m->there, host, m->port)) {
+        /* Redis notices a refusal only when it writes. */
+        bool refused = m->there.failure == LINK_REFUSED;
+        return fail(m,
+                    refused ? "IOERR error or timeout writing to target instance"
+                            : "IOERR error or timeout connecting to the client",
+                    bytes_view("", 0));
+    }
     /* Set the prepared commands aside: AUTH and SELECT go first. */
     struct buf commands = m->there.out;
     buf_init(&m->there.out, MEM_NODE);

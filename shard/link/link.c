@@ -2,6 +2,7 @@
 
 #include <errno.h>
 #include <poll.h>
+#include <stdio.h>
 #include <unistd.h>
 
 #include "shard/base/clock.h"
@@ -10,6 +11,7 @@
 #include "shard/rt/tls.h"
 
 #define LOOK_MS 100 /* between two looks at the flags that end the waiting */
+#define ATTEMPTS_MAX 32u
 #define READ_BYTES (256u << 10)
 #define PARSED_BYTES_PER_MS (64u << 10)
 
@@ -53,6 +55,11 @@ static bool goes_on(struct link *l)
            fail(l, LINK_INTERRUPTED, "closed on request");
 }
 
+static int look_ms(const struct link *l)
+{
+    return l->idle_ms_max > 0 && l->idle_ms_max < LOOK_MS ? (int)l->idle_ms_max : LOOK_MS;
+}
+
 /* An error of the link counts: the next call will tell of it. */
 static bool wait_for(struct link *l, short events)
 {
@@ -60,7 +67,7 @@ static bool wait_for(struct link *l, short events)
     uint64_t end_ns = clock_mono_ns(&clock_real) + (uint64_t)l->idle_ms_max * 1000000;
     bool limited = l->idle_ms_max > 0;
     while (goes_on(l)) {
-        int n = poll(&p, 1, limited && l->idle_ms_max < LOOK_MS ? (int)l->idle_ms_max : LOOK_MS);
+        int n = poll(&p, 1, look_ms(l));
         if (n > 0) return true;
         if (n < 0 && errno != EINTR) return fail(l, LINK_CLOSED, strerror(errno));
         if (limited && clock_mono_ns(&clock_real) >= end_ns)
@@ -69,13 +76,75 @@ static bool wait_for(struct link *l, short events)
     return false;
 }
 
+/* ---- Connecting. The addresses of a name are tried in order. The next attempt begins when one fails or has taken LOOK_MS, so an
+ * address that swallows packets costs little, and the first connection wins. */
+
+struct attempts {
+    char ips[ATTEMPTS_MAX][64];
+    struct pollfd sockets[ATTEMPTS_MAX]; /* The descriptor is negative once an attempt is over. */
+    uint32_t count, begun, failed;
+    int error; /* of the last failure */
+};
+
+static void add_address(void *attempts, const char *ip)
+{
+    struct attempts *a = attempts;
+    if (a->count < ATTEMPTS_MAX) (void)snprintf(a->ips[a->count++], sizeof *a->ips, "%s", ip);
+}
+
+static void begin_attempt(struct attempts *a, uint16_t port)
+{
+    for (int fd = -1; fd < 0 && a->begun < a->count; a->begun++) {
+        fd = sock_connect_tcp(a->ips[a->begun], port);
+        a->sockets[a->begun] = (struct pollfd){.fd = fd, .events = POLLOUT};
+        if (fd >= 0) continue;
+        a->error = -fd;
+        a->failed++;
+    }
+}
+
+/* Returns a connected socket, or -1 if there is none yet. */
+static int await_attempts(struct attempts *a, int wait_ms)
+{
+    if (a->failed == a->begun || poll(a->sockets, a->begun, wait_ms) <= 0) return -1;
+    for (struct pollfd *p = a->sockets; p < a->sockets + a->begun; p++) {
+        int fd = p->fd;
+        if (p->revents == 0) continue;
+        p->fd = -1;
+        a->error = sock_connect_error(fd);
+        if (a->error == 0) return fd;
+        (void)close(fd);
+        a->failed++;
+    }
+    return -1;
+}
+
+static bool may_try_on(struct link *l, const struct attempts *a, uint64_t end_ns)
+{
+    if (a->count == 0) return fail(l, LINK_CLOSED, "the name has no address");
+    if (a->failed == a->count)
+        return fail(l, a->error == ECONNREFUSED ? LINK_REFUSED : LINK_CLOSED, strerror(a->error));
+    if (l->idle_ms_max > 0 && a->begun > 0 && clock_mono_ns(&clock_real) >= end_ns)
+        return fail(l, LINK_TIMEOUT, "no answer in time");
+    return goes_on(l);
+}
+
 bool link_connect(struct link *l, const char *host, uint16_t port)
 {
-    l->fd = sock_connect_tcp(host, port);
-    if (l->fd < 0) return fail(l, LINK_CLOSED, strerror(-l->fd));
-    sock_set_nodelay(l->fd);
-    return wait_for(l, POLLOUT);
+    struct attempts a = {.count = 0};
+    sock_resolve(host, SOCK_BOTH, add_address, &a);
+    uint64_t end_ns = clock_mono_ns(&clock_real) + (uint64_t)l->idle_ms_max * 1000000;
+    for (l->fd = -1; l->fd < 0 && may_try_on(l, &a, end_ns);) {
+        begin_attempt(&a, port);
+        l->fd = await_attempts(&a, look_ms(l));
+    }
+    for (uint32_t i = 0; i < a.begun; i++)
+        if (a.sockets[i].fd >= 0) (void)close(a.sockets[i].fd);
+    if (l->fd >= 0) sock_set_nodelay(l->fd);
+    return l->fd >= 0;
 }
+
+/* ---- Commands and replies */
 
 static void add_head(struct buf *out, char kind, size_t count)
 {

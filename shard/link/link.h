@@ -9,7 +9,14 @@
 
 struct tls_context;
 
-enum link_failure { LINK_CLOSED, LINK_TIMEOUT, LINK_INTERRUPTED, LINK_TLS, LINK_NOT_RESP };
+enum link_failure {
+    LINK_CLOSED,
+    LINK_REFUSED,
+    LINK_TIMEOUT,
+    LINK_INTERRUPTED,
+    LINK_TLS,
+    LINK_NOT_RESP
+};
 
 /* NULL, or a flag that ends the waiting of all links when it is set: the process stops. */
 extern const atomic_bool *link_stopping;
@@ -28,7 +35,7 @@ struct link {
 };
 void link_init(struct link *l, int64_t idle_ms_max);
 void link_close(struct link *l);
-/* False: nobody answers there in time. */
+/* Tries every address of the host. Returns false if none accepts in time. */
 MUST_CHECK bool link_connect(struct link *l, const char *host, uint16_t port);
 /* Makes the handshake. With a name, the certificate of the server must have it. */
 MUST_CHECK bool link_secure(struct link *l, struct tls_context *context, const char *name);

@@ -68,29 +68,41 @@ static int resolve(const char *address, uint16_t port, bool passive, struct addr
     return rc == 0 ? 0 : resolve_errno(rc);
 }
 
-void sock_resolve(const char *name, void (*each)(void *ctx, const char *ip), void *ctx)
+/* Returns the family that is preferred if the list has it, or else AF_UNSPEC. */
+static int family_among(const struct addrinfo *list, enum sock_family preferred)
+{
+    int family = preferred == SOCK_IPV6 ? AF_INET6 : AF_INET;
+    for (const struct addrinfo *a = list; a != NULL && preferred != SOCK_BOTH; a = a->ai_next)
+        if (a->ai_family == family) return family;
+    return AF_UNSPEC;
+}
+
+void sock_resolve(const char *name, enum sock_family preferred,
+                  void (*each)(void *ctx, const char *ip), void *ctx)
 {
     struct addrinfo *list = NULL;
     char ip[NI_MAXHOST];
-    int family = AF_INET6;
     if (resolve(name, 0, false, &list) < 0) return;
+    int family = family_among(list, preferred);
     for (const struct addrinfo *a = list; a != NULL; a = a->ai_next)
-        if (a->ai_family == AF_INET) family = AF_INET;
-    for (const struct addrinfo *a = list; a != NULL; a = a->ai_next)
-        if (a->ai_family == family &&
+        if ((family == AF_UNSPEC || a->ai_family == family) &&
             getnameinfo(a->ai_addr, a->ai_addrlen, ip, sizeof ip, NULL, 0, NI_NUMERICHOST) == 0)
             each(ctx, ip);
     freeaddrinfo(list);
 }
 
+/* As in Redis, `bind localhost` means 127.0.0.1, even where the name also stands for ::1. */
 int sock_listen_tcp(const char *address, uint16_t port, int backlog)
 {
     struct addrinfo *list = NULL;
     int fd = resolve(address, port, true, &list);
     if (fd < 0) return fd;
     fd = -EADDRNOTAVAIL;
+    int first = family_among(list, SOCK_IPV4);
     for (const struct addrinfo *a = list; a != NULL && fd < 0; a = a->ai_next)
-        fd = bind_and_listen(a, backlog);
+        if (a->ai_family == first) fd = bind_and_listen(a, backlog);
+    for (const struct addrinfo *a = list; a != NULL && fd < 0 && fd != -EADDRINUSE; a = a->ai_next)
+        if (a->ai_family != first) fd = bind_and_listen(a, backlog);
     freeaddrinfo(list);
     return fd;
 }
@@ -106,26 +118,24 @@ int sock_listen_tcp_wait(const char *address, uint16_t port, int backlog, uint32
     }
 }
 
-int sock_connect_tcp(const char *address, uint16_t port)
+int sock_connect_tcp(const char *ip, uint16_t port)
 {
-    struct addrinfo *list = NULL;
-    int rc = resolve(address, port, false, &list);
-    if (rc < 0) return rc;
-    /* The first that lets us begin: how it ends is known only later, to the stream. */
-    int result = -EADDRNOTAVAIL;
-    for (const struct addrinfo *a = list; a != NULL && result < 0; a = a->ai_next) {
-        int fd =
-            socket(a->ai_family, a->ai_socktype | SOCK_CLOEXEC | SOCK_NONBLOCK, a->ai_protocol);
-        if (fd < 0) {
-            result = -errno;
-            continue;
-        }
-        bool begun = connect(fd, a->ai_addr, a->ai_addrlen) == 0 || errno == EINPROGRESS;
-        result = begun ? fd : -errno;
-        if (!begun) (void)close(fd);
-    }
-    freeaddrinfo(list);
+    struct addrinfo *a = NULL;
+    int result = resolve(ip, port, false, &a);
+    if (result < 0) return result;
+    int fd = socket(a->ai_family, a->ai_socktype | SOCK_CLOEXEC | SOCK_NONBLOCK, a->ai_protocol);
+    bool begun = fd >= 0 && (connect(fd, a->ai_addr, a->ai_addrlen) == 0 || errno == EINPROGRESS);
+    result = begun ? fd : -errno;
+    if (!begun && fd >= 0) (void)close(fd);
+    freeaddrinfo(a);
     return result;
+}
+
+int sock_connect_error(int fd)
+{
+    int error = 0;
+    socklen_t len = sizeof error;
+    return getsockopt(fd, SOL_SOCKET, SO_ERROR, &error, &len) == 0 ? error : errno;
 }
 
 int sock_pair(int ends_out[2])

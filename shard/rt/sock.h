@@ -18,9 +18,15 @@ int sock_listen_tcp(const char *address, uint16_t port, int backlog);
 int sock_listen_tcp_wait(const char *address, uint16_t port, int backlog, uint32_t wait_ms);
 /* Removes a stale socket file. mode 0, group SOCK_GROUP_SAME: as files get it. */
 int sock_listen_unix(const char *path, uint32_t mode, uint32_t group, int backlog);
-int sock_connect_tcp(const char *address, uint16_t port); /* non-blocking; -errno */
-/* Blocks on DNS. The numeric addresses of a name: those of IPv4 if it has any, so that a host is named once. */
-void sock_resolve(const char *name, void (*each)(void *ctx, const char *ip), void *ctx);
+/* Begins to connect to a numeric address, and returns the socket or -errno. link_connect() takes names. */
+int sock_connect_tcp(const char *ip, uint16_t port);
+/* Once that socket is writable, returns 0 if it is connected, or an errno. */
+int sock_connect_error(int fd);
+/* Lists the numeric addresses of a name, and blocks on DNS. If the name has any of the preferred family, only those are listed, so
+ * that each host appears once. */
+enum sock_family { SOCK_BOTH, SOCK_IPV4, SOCK_IPV6 };
+void sock_resolve(const char *name, enum sock_family preferred,
+                  void (*each)(void *ctx, const char *ip), void *ctx);
 int sock_pair(int ends_out[2]); /* connected to each other, non-blocking; 0 or -errno */
 void sock_set_nodelay(int fd);
 void sock_set_keepalive(int fd, uint32_t seconds); /* 0: off; interval and count as Redis */

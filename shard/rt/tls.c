@@ -8,27 +8,35 @@
 
 #include <dirent.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <openssl/bio.h>
 #include <openssl/err.h>
 #include <openssl/pem.h>
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
 
+#include <pthread.h>
 #include <stdio.h>
+#include <sys/stat.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/glob.h"
 #include "shard/base/text_file.h"
+#include "shard/base/xxh3.h"
 
-#define PIECE_BYTES 16384                 /* what a record of TLS holds at most */
-#define CERTIFICATES_BYTES_MAX (32 << 10) /* of the other side's chain */
-#define VERIFY_DEPTH_MAX 4
+#define PIECE_BYTES 16384 /* what a record of TLS holds at most */
 #define PEM_BYTES_MAX (64u << 20)
 
 struct tls_context {
     SSL_CTX *server, *client; /* client NULL: it only serves */
+    X509 *known;              /* NULL, or tls_files.known_cert */
 };
+/* Guards the fields of all contexts against tls_context_replace(). */
+static pthread_rwlock_t replacing = PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP;
+
 struct tls {
     SSL *ssl;
+    X509 *known;
     BIO *in, *out; /* ssl owns them */
     char why[160];
 };
@@ -178,11 +186,31 @@ static enum rc load_authorities(SSL_CTX *ctx, const struct tls_files *f, char *w
     return check_dir(dir, why_out, why_bytes);
 }
 
+static bool shows_known(const struct tls *t, const X509 *shown)
+{
+    return t->known != NULL && shown != NULL && X509_cmp(shown, t->known) == 0;
+}
+
+/* OpenSSL demands a current revocation list of every authority. Here an authority needs none, and an outdated list still counts:
+ * a list that was not renewed in time must neither lock all peers out nor let the revoked ones in. */
+static int on_verify(int ok, X509_STORE_CTX *chain)
+{
+    if (ok) return 1;
+    const SSL *ssl = X509_STORE_CTX_get_ex_data(chain, SSL_get_ex_data_X509_STORE_CTX_idx());
+    int error = X509_STORE_CTX_get_error(chain);
+    bool passes =
+        error == X509_V_ERR_UNABLE_TO_GET_CRL || error == X509_V_ERR_DIFFERENT_CRL_SCOPE ||
+        error == X509_V_ERR_CRL_HAS_EXPIRED || error == X509_V_ERR_CRL_NOT_YET_VALID ||
+        (ssl != NULL && shows_known(SSL_get_app_data(ssl), X509_STORE_CTX_get0_cert(chain)));
+    if (passes) X509_STORE_CTX_set_error(chain, X509_V_OK);
+    return passes;
+}
+
 /* What holds for whoever is on the other side. */
 static enum rc set_common(SSL_CTX *ctx, const struct tls_files *f, char *why_out, size_t why_bytes)
 {
-    SSL_CTX_set_verify_depth(ctx, VERIFY_DEPTH_MAX);
-    (void)SSL_CTX_set_max_cert_list(ctx, CERTIFICATES_BYTES_MAX);
+    (void)X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(ctx),
+                                      X509_V_FLAG_CRL_CHECK | X509_V_FLAG_CRL_CHECK_ALL);
     (void)SSL_CTX_set_mode(ctx, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_AUTO_RETRY);
     (void)SSL_CTX_set_options(ctx, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
     if (is_set(f->ciphersuites) && SSL_CTX_set_ciphersuites(ctx, f->ciphersuites) != 1)
@@ -200,7 +228,7 @@ static void forbid_resumption(SSL_CTX *ctx)
 static enum rc set_rules(SSL_CTX *ctx, const struct tls_files *f, char *why_out, size_t why_bytes)
 {
     (void)SSL_CTX_set_min_proto_version(ctx, TLS1_3_VERSION);
-    SSL_CTX_set_verify(ctx, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, NULL);
+    SSL_CTX_set_verify(ctx, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, on_verify);
     forbid_resumption(ctx);
     enum rc rc = set_common(ctx, f, why_out, why_bytes);
     return rc == RC_OK ? load_authorities(ctx, f, why_out, why_bytes) : rc;
@@ -322,7 +350,7 @@ static enum rc set_client_rules(SSL_CTX *ctx, const struct tls_files *files,
     (void)SSL_CTX_set_dh_auto(ctx, 1);
     if (rc == RC_OK && is_set(rules->dh_params))
         rc = load_dh_params(ctx, rules->dh_params, why_out, why_bytes);
-    SSL_CTX_set_verify(ctx, verify[rules->ask], NULL);
+    SSL_CTX_set_verify(ctx, verify[rules->ask], on_verify);
     if (rules->own_order) (void)SSL_CTX_set_options(ctx, SSL_OP_CIPHER_SERVER_PREFERENCE);
     set_sessions(ctx, rules);
     return rc;
@@ -352,6 +380,14 @@ enum rc tls_clients_new(const struct tls_files *files, const struct tls_clients 
     return rc;
 }
 
+static bool use_known(SSL_CTX *ctx, BIO *pem, const char *pass)
+{
+    (void)pass;
+    struct tls_context *c = SSL_CTX_get_app_data(ctx);
+    c->known = PEM_read_bio_X509_AUX(pem, NULL, give_pass, NULL);
+    return c->known != NULL;
+}
+
 enum rc tls_dialer_new(const struct tls_files *f, const struct tls_clients *rules,
                        struct tls_context **out, char *why_out, size_t why_bytes)
 {
@@ -368,6 +404,10 @@ enum rc tls_dialer_new(const struct tls_files *f, const struct tls_clients *rule
                        why_bytes);
     else if (rc == RC_OK && is_set(f->cert) && is_set(f->key))
         rc = load_pair(c->client, f->cert, f->key, f->key_pass, why_out, why_bytes);
+    if (rc == RC_OK && is_set(f->known_cert)) {
+        (void)SSL_CTX_set_app_data(c->client, c);
+        rc = load_pem(c->client, use_known, "certificate", f->known_cert, NULL, why_out, why_bytes);
+    }
     if (rc == RC_OK) rc = set_protocols(c->client, rules->protocols, why_out, why_bytes);
     if (rc == RC_OK && is_set(rules->ciphers) &&
         SSL_CTX_set_cipher_list(c->client, rules->ciphers) != 1)
@@ -380,12 +420,61 @@ enum rc tls_dialer_new(const struct tls_files *f, const struct tls_clients *rule
     return RC_OK;
 }
 
-int64_t tls_seconds_left(const struct tls_context *c)
+/* ---- renewing */
+
+static int64_t seconds_until(const struct tls_context *c, const ASN1_TIME *(*moment)(const X509 *))
 {
     int days = 0, seconds = 0;
-    (void)ASN1_TIME_diff(&days, &seconds, NULL,
-                         X509_get0_notAfter(SSL_CTX_get0_certificate(c->server)));
+    (void)pthread_rwlock_rdlock(&replacing);
+    (void)ASN1_TIME_diff(&days, &seconds, NULL, moment(SSL_CTX_get0_certificate(c->server)));
+    (void)pthread_rwlock_unlock(&replacing);
     return (int64_t)days * 86400 + seconds;
+}
+
+int64_t tls_seconds_left(const struct tls_context *c)
+{
+    return seconds_until(c, X509_get0_notAfter);
+}
+
+bool tls_is_valid_now(const struct tls_context *c)
+{
+    return seconds_until(c, X509_get0_notBefore) <= 0 && tls_seconds_left(c) > 0;
+}
+
+static uint64_t version_of_file(int dir, const char *path)
+{
+    struct stat st;
+    if (!is_set(path) || fstatat(dir, path, &st, 0) != 0) return 0;
+    const int64_t facts[] = {(int64_t)st.st_ino, st.st_size,        st.st_mtim.tv_sec,
+                             st.st_mtim.tv_nsec, st.st_ctim.tv_sec, st.st_ctim.tv_nsec};
+    return xxh3(bytes_view(facts, sizeof facts));
+}
+
+uint64_t tls_files_version(const struct tls_files *f, const char *dh_params)
+{
+    const char *const paths[] = {f->cert,       f->key,     f->client_cert,
+                                 f->client_key, f->ca_file, dh_params};
+    uint64_t version = 0;
+    for (size_t i = 0; i < COUNT_OF(paths); i++)
+        version = version * 31 + version_of_file(AT_FDCWD, paths[i]);
+    DIR *d = is_set(f->ca_dir) ? opendir(f->ca_dir) : NULL;
+    if (d == NULL) return version;
+    /* OpenSSL reads only the files that are named by a hash. */
+    for (const struct dirent *e; (e = readdir(d)) != NULL;)
+        if (strspn(e->d_name, "0123456789abcdef") == 8)
+            version += version_of_file(dirfd(d), e->d_name);
+    (void)closedir(d);
+    return version;
+}
+
+void tls_context_replace(struct tls_context *c, struct tls_context *fresh)
+{
+    (void)pthread_rwlock_wrlock(&replacing);
+    struct tls_context old = *c;
+    *c = *fresh;
+    (void)pthread_rwlock_unlock(&replacing);
+    *fresh = old;
+    tls_context_free(fresh);
 }
 
 void tls_context_free(struct tls_context *c)
@@ -393,6 +482,7 @@ void tls_context_free(struct tls_context *c)
     if (c == NULL) return;
     SSL_CTX_free(c->server); /* sessions count as references */
     SSL_CTX_free(c->client);
+    X509_free(c->known);
     mem_free(MEM_RT, c, sizeof *c);
 }
 
@@ -402,13 +492,17 @@ struct tls *tls_new(struct tls_context *c, bool server)
 {
     struct tls *t = mem_try_zalloc(MEM_RT, sizeof *t);
     if (t == NULL) return NULL;
+    (void)pthread_rwlock_rdlock(&replacing);
     t->ssl = SSL_new(server ? c->server : c->client);
+    if (t->ssl != NULL && c->known != NULL && X509_up_ref(c->known) == 1) t->known = c->known;
+    (void)pthread_rwlock_unlock(&replacing);
     t->in = BIO_new(BIO_s_mem());
     t->out = BIO_new(BIO_s_mem());
     if (t->ssl == NULL || t->in == NULL || t->out == NULL) goto out_free;
     (void)BIO_set_mem_eof_return(t->in, -1); /* empty means: not yet */
     (void)BIO_set_mem_eof_return(t->out, -1);
     SSL_set_bio(t->ssl, t->in, t->out);
+    (void)SSL_set_app_data(t->ssl, t);
     if (server)
         SSL_set_accept_state(t->ssl);
     else
@@ -416,6 +510,7 @@ struct tls *tls_new(struct tls_context *c, bool server)
     return t;
 out_free:
     SSL_free(t->ssl);
+    X509_free(t->known);
     BIO_free(t->in);
     BIO_free(t->out);
     mem_free(MEM_RT, t, sizeof *t);
@@ -434,6 +529,7 @@ void tls_free(struct tls *t)
 {
     if (t == NULL) return;
     SSL_free(t->ssl);
+    X509_free(t->known);
     mem_free(MEM_RT, t, sizeof *t);
 }
 
@@ -555,4 +651,27 @@ void tls_each_name(const struct tls *t, uint32_t kinds, bool (*each)(void *ctx, 
         more = each(ctx, bytes_view(ASN1_STRING_get0_data(text), (size_t)ASN1_STRING_length(text)));
     }
     GENERAL_NAMES_free(names);
+}
+
+struct wanted_name {
+    struct bytes pattern;
+    bool found;
+};
+
+static bool look_further(void *ctx, struct bytes name)
+{
+    struct wanted_name *w = ctx;
+    w->found = glob_match(w->pattern, name, true);
+    return !w->found;
+}
+
+bool tls_is_named(const struct tls *t, const char *patterns)
+{
+    struct wanted_name w = {.found = strcmp(patterns, "*") == 0 ||
+                                     shows_known(t, SSL_get0_peer_certificate(t->ssl))};
+    for (; !w.found && *(patterns += strspn(patterns, " ")) != 0; patterns += w.pattern.len) {
+        w.pattern = bytes_view(patterns, strcspn(patterns, " "));
+        tls_each_name(t, TLS_DNS | TLS_URI, look_further, &w);
+    }
+    return w.found;
 }

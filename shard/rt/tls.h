@@ -15,9 +15,12 @@ struct tls;
 struct tls_files {
     const char *cert, *key, *key_pass; /* shown to who connects */
     const char *client_cert, *client_key,
-        *client_key_pass;         /* to whom we connect; none: those above */
-    const char *ca_file, *ca_dir; /* who may sign the other side's: one of both at least */
-    const char *ciphersuites;     /* of TLS 1.3, as OpenSSL names them; none: its choice */
+        *client_key_pass; /* to whom we connect; none: those above */
+    /* These hold the authorities that may sign the other side's certificate, and their revocation lists. One of both is needed. */
+    const char *ca_file, *ca_dir;
+    /* A dialer accepts a server that shows this very certificate, whatever its names, dates and issuer. */
+    const char *known_cert;
+    const char *ciphersuites; /* of TLS 1.3, as OpenSSL names them; none: its choice */
 };
 /* Between nodes: TLS 1.3 with certificates on both sides, no session is ever resumed. RC_INVALID: why_out names the
  * file, or the setting by its directive. Blocking. */
@@ -43,6 +46,11 @@ MUST_CHECK enum rc tls_dialer_new(const struct tls_files *files, const struct tl
                                   struct tls_context **out, char *why_out, size_t why_bytes);
 /* Until the certificate that a server shows expires; negative: it has. */
 int64_t tls_seconds_left(const struct tls_context *c);
+bool tls_is_valid_now(const struct tls_context *c);
+/* Returns a number that changes when one of the files is written or replaced. It blocks. */
+uint64_t tls_files_version(const struct tls_files *files, const char *dh_params);
+/* Makes `c` what `fresh` is, and frees `fresh`. Other threads may be making sessions of `c`. */
+void tls_context_replace(struct tls_context *c, struct tls_context *fresh);
 /* Sessions made of it live on. NULL is fine. */
 void tls_context_free(struct tls_context *c);
 
@@ -71,6 +79,8 @@ void tls_end(struct tls *t);
 enum tls_names { TLS_DNS = 1, TLS_URI = 2 };
 void tls_each_name(const struct tls *t, uint32_t kinds, bool (*each)(void *ctx, struct bytes name),
                    void *ctx);
+/* Returns true if a DNS name or URI of the other side's certificate matches one of these globs, which spaces separate. The known certificate matches any. */
+bool tls_is_named(const struct tls *t, const char *patterns);
 /* Appends the common name of its subject. False: it has none, or several. */
 bool tls_common_name(const struct tls *t, struct buf *out);
 

@@ -1,5 +1,5 @@
 /* What the admin port reads, each input in all roles. Checked: a request means the same however it is cut into pieces,
- * a command becomes one whole RESP array, and a reply becomes JSON that jansson reads. */
+ * a command becomes one whole RESP array, and a reply becomes valid JSON. */
 #include "node/commands.h"
 #include "node/http/commands.h"
 #include "node/http/frame.h"
@@ -49,12 +49,14 @@ static void as_frame(struct bytes data, struct buf *scratch)
 static void as_command(struct bytes data, struct buf *wire)
 {
     struct http_command command;
-    json_t *words = http_json_parse(data, NULL);
+    struct arena arena;
+    arena_init(&arena);
+    json_ref words = http_json_parse(data, &arena, NULL);
     if (http_command_encode(words, true, wire, &command) == NULL)
         assert(resp_value_skip(wire->data, wire->len) == (int64_t)wire->len);
     else
         assert(wire->len == 0);
-    json_decref(words);
+    arena_free(&arena);
 }
 
 static void as_reply(struct bytes data, struct buf *text)
@@ -67,9 +69,7 @@ static void as_reply(struct bytes data, struct buf *text)
     (void)fields_get(&reply, "a");
     (void)fields_keys(data);
     to_json_reply(text, &(struct resp_value){.type = RESP_ARRAY, .items = &reply, .count = 1});
-    json_t *parsed = http_json_parse(buf_bytes(text), NULL);
-    assert(parsed != NULL);
-    json_decref(parsed);
+    assert(http_json_parse(buf_bytes(text), &arena, NULL) != NULL);
     arena_free(&arena);
 }
 

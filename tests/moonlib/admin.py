@@ -5,6 +5,7 @@ import http.client
 import json
 
 from moonlib.server import free_port, start_moon
+from moonlib.together import until
 
 Answer = collections.namedtuple("Answer", "status headers body")
 SECONDS_MAX = 60
@@ -40,6 +41,17 @@ class Admin:
         answer = self.ask("/api/v1/command", {"command": words, **more}, headers)
         assert answer.status == 200, answer.body
         return answer.body["reply"]
+
+    def operate(self, headers=(), **body):
+        """Runs an operation to its end."""
+        answer = self.ask("/api/v1/operation", body, headers)
+        assert answer.status == 200, answer.body
+        if answer.body["operation"]["state"] != "running":
+            return answer.body["operation"]
+        return until(lambda: (now := self.ask("/api/v1/operation", headers=headers).body["operation"])["state"] != "running" and now, pause=0.05)
+
+    def newest_backup(self, headers=()):
+        return json.loads(self.operate(headers, action="list")["output"])["backups"][-1]["name"]
 
     def metrics(self, headers=()):
         answer = self.ask("/metrics", headers=headers)

@@ -1,6 +1,8 @@
 """Certificates for tests, by the openssl program."""
+import pathlib
 import ssl
 import subprocess
+import tempfile
 
 
 def run(*argv):
@@ -10,11 +12,27 @@ def run(*argv):
 class Certificates:
     """A CA and what it signs, by the openssl program."""
 
-    def __init__(self, folder):
-        self.folder = folder
-        self.ca = folder / "ca.pem"
+    def __init__(self, folder, issuer=None):
+        self.folder, self.ca, self.intermediates = folder, folder / "ca.pem", ""
+        signed = ["-CA", issuer.ca, "-CAkey", issuer.folder / "ca.key"] if issuer else []
         run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2",
-            "-subj", f"/CN={folder.name}", "-keyout", folder / "ca.key", "-out", self.ca)
+            "-subj", f"/CN={folder.name}", "-keyout", folder / "ca.key", "-out", self.ca, *signed)
+        if issuer:
+            self.intermediates = self.ca.read_text() + issuer.intermediates
+
+    def subordinate(self):
+        """An intermediate authority. The certificates that it makes come with their chain."""
+        return Certificates(pathlib.Path(tempfile.mkdtemp(dir=self.folder)), self)
+
+    def revoke(self, *certificates, outdated=False):
+        """Returns the text of a revocation list with these certificates."""
+        (self.folder / "index").write_text("")
+        (self.folder / "ca.cnf").write_text(f"[ca]\ndefault_ca=own\n[own]\ndatabase={self.folder}/index\ndefault_md=sha256\ndefault_crl_days=1\n")
+        ca = ["openssl", "ca", "-config", self.folder / "ca.cnf", "-cert", self.ca, "-keyfile", self.folder / "ca.key"]
+        for certificate in certificates:
+            run(*ca, "-revoke", certificate)
+        run(*ca, "-gencrl", "-out", self.folder / "crl", *(["-crl_lastupdate", "200101000000Z", "-crl_nextupdate", "200102000000Z"] if outdated else []))
+        return (self.folder / "crl").read_text()
 
     def make(self, name, alt, subject="/CN=node", days=2):
         cert, key, request = (self.folder / f"{name}.{end}" for end in ("pem", "key", "csr"))
@@ -23,6 +41,8 @@ class Certificates:
             "-keyout", key, "-out", request)
         run("openssl", "x509", "-req", "-days", str(days), "-in", request, "-CA", self.ca, "-CAkey", self.folder / "ca.key",
             "-CAcreateserial", "-extfile", self.folder / "alt", "-out", cert)
+        with open(cert, "a", encoding="ascii") as file:
+            file.write(self.intermediates)
         return str(cert), str(key)
 
     def context(self, pair=None):

@@ -32,15 +32,6 @@ def fixture_cluster():
         yield cluster
 
 
-def operate(admin, headers=(), **body):
-    answer = admin.ask("/api/v1/operation", body, headers)
-    assert answer.status == 200, answer.body
-    operation = answer.body["operation"]
-    if operation["state"] == "running":
-        operation = until(lambda: (now := admin.ask("/api/v1/operation", headers=headers).body["operation"])["state"] != "running" and now, pause=0.05)
-    return operation
-
-
 def test_keys_are_forwarded_and_other_commands_cover_the_cluster_only_if_asked(cluster):
     admin, first = cluster.admin, cluster.primaries[0]
     assert admin.ask("/api/v1/batch", {"commands": [["GET", key] for key in KEYS]}).body["replies"] == KEYS
@@ -75,7 +66,7 @@ def test_a_forwarded_request_does_not_count_as_local(cluster):
     other = cluster.add(args=["--admin-port", port])
     cluster.settle()
     assert "protected" in Admin(port).call("CONFIG", "SET", "dbfilename", "x.rdb", scope=cluster.nodes[2].id)["error"]
-    assert operate(cluster.admin, action="remove", node=other.id)["state"] == "done"
+    assert cluster.admin.operate(action="remove", node=other.id)["state"] == "done"
     cluster.nodes.remove(other)
     assert other.id not in cluster.primaries[0].view()
 
@@ -102,9 +93,9 @@ def test_an_operation_runs_as_its_user(cluster):
     admin, ops = cluster.admin, basic("ops", "a:b c")
     admin.call("ACL", "SETUSER", "ops", "on", ">a:b c", "~*", "+@all", "-backup.read")
     assert admin.ask("/api/v1/operation", {"action": "backup", "password": "wrong"}, ops).status == 403
-    refused = operate(admin, ops, action="backup", password="a:b c")
+    refused = admin.operate(ops, action="backup", password="a:b c")
     assert refused["state"] == "failed" and "ops" in refused["messages"], refused
-    assert operate(admin, ops, action="rebalance", dry_run=True, password="a:b c")["state"] == "done"
+    assert admin.operate(ops, action="rebalance", dry_run=True, password="a:b c")["state"] == "done"
 
 
 @pytest.mark.parametrize("body", [
@@ -118,14 +109,14 @@ def test_an_operation_takes_nothing_but_its_own_words(cluster, body):
 
 def test_back_up_and_restore(cluster):
     admin = cluster.admin
-    assert operate(admin, action="backup")["state"] == "done"
-    [backup] = json.loads(operate(admin, action="list")["output"])["backups"]
+    assert admin.operate(action="backup")["state"] == "done"
+    [backup] = json.loads(admin.operate(action="list")["output"])["backups"]
     assert backup["keys"] == len(KEYS) and os.path.isdir(f"{cluster.nodes[2].folder}/backups/{backup['name']}")
     admin.call("DEL", *KEYS[:30])
-    assert operate(admin, action="restore", backup=backup["name"], dry_run=True)["state"] == "failed"
-    assert operate(admin, action="restore", backup=backup["name"], existing="replace", dry_run=True)["state"] == "done"
+    assert admin.operate(action="restore", backup=backup["name"], dry_run=True)["state"] == "failed"
+    assert admin.operate(action="restore", backup=backup["name"], existing="replace", dry_run=True)["state"] == "done"
     assert admin.call("DBSIZE", scope="cluster") == 30
-    assert operate(admin, action="restore", backup=backup["name"], existing="replace")["state"] == "done"
+    assert admin.operate(action="restore", backup=backup["name"], existing="replace")["state"] == "done"
     assert admin.call("MGET", *KEYS) == KEYS
 
 

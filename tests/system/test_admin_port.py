@@ -176,7 +176,7 @@ BAD_REQUESTS = {
     "LF in a chunk extension": (400, POST + b"Transfer-Encoding: chunked\r\n\r\n2;a\nb\r\n{}\r\n0\r\n\r\n"),
     "version": (505, b"GET /healthz HTTP/2.0\r\nHost: a\r\n\r\n"),
     "foreign host in the target": (403, b"GET http://other.example/ui/ HTTP/1.0\r\nHost: localhost\r\n\r\n"),
-    "many values": (413, POST + b"Connection: close\r\nContent-Length: 3000002\r\n\r\n[" + b"{}," * 1000000 + b"]"),
+    "many values": (400, POST + b"Connection: close\r\nContent-Length: 3000004\r\n\r\n[" + b"{}," * 1000000 + b"{}]"),
     "half": (408, POST[:40]),
 }
 

@@ -56,18 +56,23 @@ def test_no_call_names_a_field_twice_or_like_a_fixed_one():
 
 
 class Collector(http.server.BaseHTTPRequestHandler):
-    """Answers with the statuses in server.statuses, then with 200. It waits while server.open is not set."""
+    """Answers with the statuses in server.statuses, then with 200. A status may come as (status, headers, body). It waits while server.open is not set."""
 
     def do_POST(self):
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         self.server.requests.append((self.path, self.headers, body))
         self.server.open.wait()
         status = self.server.statuses.pop(0) if self.server.statuses else 200
+        status, headers, reply = status if isinstance(status, tuple) else (status, {}, b"")
+        self.server.times.append(time.monotonic())
         if status == 200:
             self.server.spans += body["resourceSpans"][0]["scopeSpans"][0]["spans"]
         with contextlib.suppress(OSError):
             self.send_response(status)
+            for header in headers.items():
+                self.send_header(*header)
             self.end_headers()
+            self.wfile.write(reply)
 
     def log_message(self, *_):
         pass
@@ -78,6 +83,7 @@ def collecting(statuses=(), tls=None, port=None):
     with http.server.HTTPServer(("127.0.0.1", port or free_port()), Collector) as server:
         server.requests, server.spans, server.statuses, server.open = [], [], list(statuses), threading.Event()
         server.url = f"http{'s' if tls else ''}://127.0.0.1:{server.server_port}"
+        server.times = []
         server.open.set()
         if tls:
             server.socket = tls.wrap_socket(server.socket, server_side=True)
@@ -141,6 +147,22 @@ def test_a_collector_that_hangs_delays_neither_requests_nor_the_stop():
         assert counters(c)["queued"] <= 2048 and counters(c)["dropped"] > 3000
         node.process.terminate()
         assert node.process.wait(60) == 0
+
+
+@pytest.mark.parametrize("reply", [b'{"partialSuccess": {"rejectedSpans": "1", "errorMessage": "over quota"}}',
+                                   b'{"partial_success": {"rejected_spans": 1, "error_message": "over quota"}}'])
+def test_spans_that_the_collector_rejects_count_as_dropped(reply):
+    with collecting([(200, {}, reply)]) as collector, start_moon(args=["--otel-endpoint", collector.url, *ALL_ARE_SLOW]) as node:
+        c = node.client()
+        c.pipeline([("INCR", "n")] * 5 + [("CONFIG", "SET", "slowlog-log-slower-than", -1)])
+        until(lambda: counters(c)["queued"] == 0)
+        assert counters(c) == {"exported": len(collector.spans) - 1, "dropped": 1, "queued": 0} and "over quota" in log_of(node)
+
+
+def test_a_collector_gets_the_pause_that_it_asks_for():
+    with collecting([(429, {"Retry-After": "2"}, b"")]) as collector, start_moon(args=["--otel-endpoint", collector.url, *ALL_ARE_SLOW]):
+        until(lambda: collector.spans, pause=0.05)
+        assert collector.times[1] - collector.times[0] >= 2
 
 
 def test_https_checks_the_certificate(tmp_path):

@@ -96,7 +96,7 @@ static bool open_link(struct upstream *u)
     if (u->opts.announce_port == 0)
         u->opts.announce_port =
             config.tls_replication && config.tls_port != 0 ? config.tls_port : config.port;
-    struct tls_files files = tls_files_given();
+    struct tls_files files = tls_files_of(&tls_opts);
     const struct tls_clients rules = {.protocols = tls_opts.protocols, .ciphers = tls_opts.ciphers};
     char name[sizeof tls_opts.primary_name];
     memcpy(name, tls_opts.primary_name, sizeof name);

@@ -254,10 +254,7 @@ static void test_certificates_are_changed_while_it_runs(void **state)
     busfix_peer(&w.f, 0, 1);
     busfix_link(&w.f, 0, 1);
     struct cert cert = certs_make(&w.certs, id_name(&w, 0, name, sizeof name), 3600, NULL);
-    struct tls_context *former = w.tls[0];
-    w.tls[0] = context(&w.certs, &cert);
-    bus_set_tls(w.f.at[0].bus, w.tls[0]);
-    tls_context_free(former);
+    tls_context_replace(w.tls[0], context(&w.certs, &cert));
     busfix_steps(&w.f, 300); /* the link goes on */
     assert_true(busfix_linked(&w.f, 0, 1));
     assert_int_equal(w.f.at[0].ups, 1);
