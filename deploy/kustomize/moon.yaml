@@ -176,6 +176,7 @@ spec:
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: TMPDIR, value: /scratch} # A restore unpacks its backup there.
             - {name: MOON_CLUSTER_BUS_BIND, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: MOON_CLUSTER_ANNOUNCE_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: MOON_CLUSTER_ANNOUNCE_HOSTNAME, value: "$(POD_NAME).moon-headless.$(POD_NAMESPACE).svc.cluster.local"}
@@ -214,8 +215,10 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
+            - {name: scratch, mountPath: /scratch}
             - {name: config, mountPath: /etc/moon, readOnly: true}
       volumes:
+        - {name: scratch, emptyDir: {}}
         - {name: config, configMap: {name: moon}}
   volumeClaimTemplates: # they outlast the release
     - metadata: {name: data}

@@ -1,7 +1,9 @@
 """The Helm chart and the kustomize base: valid for Kubernetes, and they work on a real control plane (lab/)."""
+import functools
 import json
 import os
 import pathlib
+import re
 import subprocess
 import sys
 import zipfile
@@ -60,6 +62,32 @@ def test_kubeconform_accepts_the_backup_pod(name, backup, conform):
 def test_the_schema_refuses_mistakes(values):
     with pytest.raises(subprocess.CalledProcessError):
         helm("template", "cache", values=values)
+
+
+def paths_in(values):
+    for name, value in values.items():
+        yield [name]
+        if isinstance(value, dict) and name not in ("resources", "podSecurityContext"):
+            yield from ([name, *rest] for rest in paths_in(value))
+
+
+def test_a_value_left_empty_is_the_default_or_is_refused_by_name():
+    """Helm takes `name:` without a value as an order to delete the default. Two values of Kubernetes' own are meant to go that way."""
+    def render(values):
+        done = subprocess.run(["helm", "template", "cache", CHART, "-f", "-"], input=json.dumps(values), capture_output=True, text=True, check=False)
+        return done.stderr or without_nothing(list(yaml.safe_load_all(re.sub(r"password: .*", "", done.stdout))))
+
+    def without_nothing(value):
+        if isinstance(value, list):
+            return [without_nothing(each) for each in value]
+        return {name: without_nothing(each) for name, each in value.items() if each not in (None, [], {})} if isinstance(value, dict) else value
+
+    usual, wrong = render({}), []
+    for path in paths_in(yaml.safe_load(pathlib.Path(CHART, "values.yaml").read_text())):
+        found = render(functools.reduce(lambda value, name: {name: value}, reversed(path), None))
+        if found != usual and not (isinstance(found, str) and "schema" in found and path[-1] in found):
+            wrong.append(".".join(path))
+    assert wrong == ["resources", "podSecurityContext"]
 
 
 def test_the_kustomize_base_is_the_chart_in_any_namespace(conform):

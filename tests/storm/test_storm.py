@@ -11,6 +11,7 @@ from worlds import ClusterWorld, NodeWorld
 
 SEED = int(os.environ.get("MOON_STORM_SEED", "1"))
 STORMS = int(os.environ.get("MOON_STORMS", "20" if FULL else "2"))
+CHOSEN = {"shards": int(os.environ["MOON_STORM_SHARDS"])} if "MOON_STORM_SHARDS" in os.environ else {}
 EVENTS, COMMANDS_BETWEEN = (12, 2000) if FULL else (5, 1500)
 
 
@@ -52,10 +53,10 @@ def storm(world, seed):
 @pytest.mark.timeout(1200)  # A node under TSan is ten times slower.
 @pytest.mark.parametrize("seed", range(SEED, SEED + STORMS))
 def test_a_node_and_its_copies(seed, tmp_path):
-    storm(NodeWorld(tmp_path, seed), seed)
+    storm(NodeWorld(tmp_path, seed, **CHOSEN), seed)
 
 
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("seed", range(SEED, SEED + (STORMS + 1) // 2))
 def test_a_cluster(seed, tmp_path):
-    storm(ClusterWorld(tmp_path, seed), seed)
+    storm(ClusterWorld(tmp_path, seed, **CHOSEN), seed)

@@ -117,4 +117,4 @@ groups:
         expr: moon_tls_certificate_expires_in_seconds < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} shows a certificate that ends within two weeks. Renew and reload it."
+          summary: "{{ $labels.instance }} shows a certificate that ends within two weeks. Renew its files."

@@ -46,7 +46,7 @@ primaries {{ int .primaries }} replicas {{ int .replicas }} mode {{ dig "mode" "
 {{- if .Values.auth.existingSecret -}}
 {{ lookup "v1" "Secret" .Release.Namespace .Values.auth.existingSecret | dig "data" "password" "" }}
 {{- else -}}
-{{ .Values.auth.password }}
+{{ .Values.auth.password | default "" }}
 {{- end }}
 {{- end }}
 

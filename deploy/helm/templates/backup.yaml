@@ -41,8 +41,9 @@ spec:
           envFrom:
             - secretRef: {name: {{ quote . }}}
           {{- end }}
-          {{- if .Values.auth.enabled }}
           env:
+            - {name: TMPDIR, value: /scratch} # A restore unpacks its backup there.
+          {{- if .Values.auth.enabled }}
             - {name: PASSWORD, valueFrom: {secretKeyRef: {name: {{ include "moon.secret" . | quote }}, key: password}}}
             - {name: MOONCTL_AUTH, value: "default:$(PASSWORD)"}
           {{- end }}
@@ -51,8 +52,8 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-          {{- if or $backup.existingClaim .Values.tls.existingSecret }}
           volumeMounts:
+            - {name: scratch, mountPath: /scratch}
             {{- if $backup.existingClaim }}
             - {name: backup, mountPath: /backup}
             {{- end }}
@@ -60,11 +61,11 @@ spec:
             - {name: tls, mountPath: /etc/moon-tls, readOnly: true}
             {{- end }}
       volumes:
+        - {name: scratch, emptyDir: {}}
         {{- with $backup.existingClaim }}
         - {name: backup, persistentVolumeClaim: {claimName: {{ quote . }}}}
         {{- end }}
         {{- with .Values.tls.existingSecret }}
         - {name: tls, secret: {secretName: {{ quote . }}}}
         {{- end }}
-          {{- end }}
 {{- end }}

@@ -4,8 +4,8 @@
     shards {{ .Values.shards }}
     maxmemory {{ .Values.maxmemory }}
     admin-bind * -::*
-    admin-hosts {{ concat (list $name "*.svc" (print "*.svc." .Values.clusterDomain)) .Values.admin.hosts | join " " }}
-    admin-metrics-login {{ ternary "yes" "no" .Values.metrics.login }}
+    admin-hosts {{ concat (list $name "*.svc" (print "*.svc." .Values.clusterDomain)) (.Values.admin.hosts | default list) | join " " }}
+    admin-metrics-login {{ ternary "no" "yes" (not .Values.metrics.login) }}
     {{- if not .Values.auth.enabled }}
     protected-mode no
     admin-protected-mode no
@@ -17,7 +17,7 @@
     tls-cert-file /etc/moon-tls/tls.crt
     tls-key-file /etc/moon-tls/tls.key
     tls-ca-cert-file /etc/moon-tls/ca.crt
-    tls-auth-clients {{ ternary "yes" "no" .Values.tls.clientCertificates }}
+    tls-auth-clients {{ ternary "no" "yes" (not .Values.tls.clientCertificates) }}
     tls-cluster-name *.{{ $name }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
     {{- end }}
     {{- if .Values.cluster.enabled }}

@@ -6,5 +6,5 @@ metadata:
   name: {{ include "moon.name" . }}
   labels: {{- include "moon.labels" . | nindent 4 }}
 data:
-  password: {{ coalesce (b64enc .Values.auth.password) $present (randAlphaNum 32 | b64enc) | quote }}
+  password: {{ coalesce (.Values.auth.password | default "" | b64enc) $present (randAlphaNum 32 | b64enc) | quote }}
 {{- end }}

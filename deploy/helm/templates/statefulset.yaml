@@ -56,6 +56,7 @@ spec:
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: TMPDIR, value: /scratch} # A restore unpacks its backup there.
             {{- if .Values.cluster.enabled }}
             - {name: MOON_CLUSTER_BUS_BIND, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: MOON_CLUSTER_ANNOUNCE_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
@@ -97,11 +98,13 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
+            - {name: scratch, mountPath: /scratch}
             - {name: config, mountPath: /etc/moon, readOnly: true}
             {{- if .Values.tls.existingSecret }}
             - {name: tls, mountPath: /etc/moon-tls, readOnly: true}
             {{- end }}
       volumes:
+        - {name: scratch, emptyDir: {}}
         - {name: config, configMap: {name: {{ $name }}}}
         {{- with .Values.tls.existingSecret }}
         - {name: tls, secret: {secretName: {{ quote . }}}}

@@ -1,6 +1,6 @@
 """A stand-in for the kubelet, the DNS and a provisioner of volumes. A pod is a process in a network namespace, with the
 arguments, variables, probes and stop hook of its manifest. A volume is a folder, whose path replaces its mount path.
-/etc/hosts is the DNS."""
+The rest of the file system is read-only if the manifest says so. /etc/hosts is the DNS."""
 import base64
 import contextlib
 import itertools
@@ -62,10 +62,20 @@ class Pod(threading.Thread):
                 value = self.secret(secret["name"])[secret["key"]]
             else:
                 value = fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
-            self.env[variable["name"]] = value
+            self.env[variable["name"]] = self.own_paths(value)
+
+    def confinement(self):
+        """The words before a command that let it write only to the pod's writable volumes."""
+        if not self.container.get("securityContext", {}).get("readOnlyRootFilesystem"):
+            return []
+        writable = [self.paths[mount["mountPath"]] for mount in self.container.get("volumeMounts", ()) if not mount.get("readOnly")]
+        steps = [f"mount --bind {folder} {folder}" for folder in writable]
+        steps += [f"mount -o remount,bind,ro $(findmnt -n -o TARGET -T {path} | tail -1)" for path in ("/", "/tmp", "/var/tmp", "/run", self.kubelet.folder)]
+        return ["unshare", "-m", "sh", "-ec", "; ".join([*steps, 'exec "$@"']), "sh"]
 
     def inside(self, run, argv, env=None, **more):
-        return run(["nsenter", f"--net=/run/netns/pod{self.number}", *map(self.own_paths, argv)], env={**self.env, **(env or {})}, text=True, **more)
+        return run(["nsenter", f"--net=/run/netns/pod{self.number}", *self.confinement(), *map(self.own_paths, argv)],
+                   env={**self.env, **(env or {})}, text=True, **more)
 
     def logged(self, run, argv, **more):
         with open(self.kubelet.folder / f"{self.name}.log", "a", encoding="utf-8") as log:

@@ -14,6 +14,7 @@ import time
 from kubelet import Kubelet
 from plane import Plane
 
+from moonlib.admin import Admin, basic
 from moonlib.certs import Certificates
 from moonlib.faulty import build_library
 from moonlib.resp import Client, Disconnected, ReplyError
@@ -131,6 +132,15 @@ class Load(threading.Thread):
         say(f"all {self.acknowledged} writes are there; the slowest took {self.longest_wait:.1f} s")
 
 
+def restores_by_the_console(lab, password):
+    pod = lab.kubelet.members()[0]
+    assert pod.inside(subprocess.run, ["test", "-w", "/tmp"], check=False).returncode == 1
+    admin, login = Admin(9100, pod.address, lab.certificates.context()), {"headers": basic("default", password), "password": password}
+    assert (made := admin.operate(action="backup", **login))["state"] == "done", made
+    lab.moonctl("shell", "SET", "k0", "lost")
+    assert (restored := admin.operate(action="restore", backup=admin.newest_backup(login["headers"]), existing="replace", **login))["state"] == "done", restored
+
+
 def restarts(lab, values):
     values = json.loads(values)
     certificate, key = lab.certificates.make("pods", f"DNS:*.{NAME}-headless.shop.svc.cluster.local")
@@ -138,6 +148,8 @@ def restarts(lab, values):
         f"--from-file=ca.crt={lab.certificates.ca}")
     lab.install({**values, "metrics": {}})  # the lab has no Prometheus operator
     lab.moonctl("shell", input="".join(f"SET k{i} {i}\n" for i in range(20)))
+    if values.get("tls"):
+        restores_by_the_console(lab, values["auth"]["password"])
     # The pods restart in turn, then all at once with new addresses. kubectl's own wait may miss that a pod of the same name is a new one.
     for words in (("rollout", "restart", f"statefulset/{NAME}"), ("delete", "pods", "--all", "--wait=false")):
         before = set(lab.kubelet.members())

@@ -1,0 +1,75 @@
+"""An emulated machine without a network, on which tests run shell scripts as root."""
+import base64
+import socket
+import subprocess
+import time
+
+from moonlib.server import dying_with_us
+
+CPUS, CPUS_AT_BOOT = 16, 2  # The others stay offline until a test wants them.
+SILENT_SECONDS_MAX = 900
+
+
+class Machine:
+    """Its disk starts as a copy of the system's. What the folder `files` holds appears under /mnt."""
+
+    def __init__(self, system, files, folder):
+        self.system, self.folder, self.process = system, folder, None
+        subprocess.run(["cp", "--sparse=always", system / "disk", folder], check=True)
+        subprocess.run(["mkfs.ext4", "-q", "-d", files, folder / "files", "256M"], check=True, capture_output=True)
+        self.power_on()
+
+    def power_on(self):
+        self.port, far = socket.socketpair()
+        options = f"root=/dev/vda rw console=ttyS0 quiet maxcpus={CPUS_AT_BOOT} panic=1 systemd.mask=serial-getty@ttyS0.service"
+        with far:
+            self.process = subprocess.Popen(dying_with_us([
+                "nice", "qemu-system-x86_64", "-nodefaults", "-display", "none", "-nic", "none", "-no-reboot", "-accel", "tcg", "-cpu", "max",
+                "-smp", CPUS, "-m", "3G", "-kernel", self.system / "kernel", "-initrd", self.system / "initrd", "-append", options,
+                "-drive", f"file={self.folder}/disk,format=raw,if=virtio", "-drive", f"file={self.folder}/files,format=raw,if=virtio,readonly=on",
+                "-serial", f"file:{self.folder}/console.log", "-chardev", f"socket,id=tests,fd={far.fileno()}", "-serial", "chardev:tests",
+            ]), stdin=subprocess.DEVNULL, pass_fds=[far.fileno()])
+        self.port.settimeout(SILENT_SECONDS_MAX)
+        self.lines = self.port.makefile(encoding="utf-8", errors="replace", newline="\n")
+        self.finish()
+        self.sh("mount -o ro /dev/vdb /mnt")
+
+    def cut_power(self):
+        """Returns what the running script had written by then, and was not read yet."""
+        self.process.kill()
+        self.process.wait()
+        with self.port, self.lines:
+            return self.lines.read()
+
+    def begin(self, script):
+        self.port.sendall(base64.b64encode(script.encode()) + b"\n")
+
+    def read_line(self):
+        line = self.lines.readline()
+        assert line, "the machine has stopped:\n" + (self.folder / "console.log").read_text(errors="replace")[-3000:]
+        return line
+
+    def finish(self):
+        """Returns the status and the output of the script that has begun."""
+        output = ""
+        while not (line := self.read_line()).startswith("@status "):
+            output += line
+        return int(line.split()[1]), output.strip()
+
+    def attempt(self, script):
+        self.begin(script)
+        return self.finish()
+
+    def sh(self, script):
+        status, output = self.attempt(script)
+        assert status == 0, f"{script}\n{output[-6000:]}\n{self.attempt('journalctl -n 40 --no-pager')[1]}"
+        return output
+
+    def until(self, script, seconds=300):
+        """Waits for the script to succeed."""
+        end = time.monotonic() + seconds
+        while (done := self.attempt(script))[0] != 0:
+            if time.monotonic() > end:
+                return self.sh(script)
+            time.sleep(0.5)
+        return done[1]
