@@ -75,8 +75,8 @@ def guest_system(suite, packages):
     also has the libraries of Debian 12 that the last release needs, as a machine that was upgraded does."""
     needs = sorted({need.split()[0] for each in packages for need in sh(f"dpkg-deb --field {each} Depends").split(",")})
     hooks = [f"sed -n '1s/{suite}/{RELEASE_SUITE}/p' \"$1/etc/apt/sources.list\" >\"$1/etc/apt/sources.list.d/released.list\"",
-             "APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get -qq update",
-             f"APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get -qq satisfy '{', '.join(needs)}'",
+             'chroot "$1" env -u APT_CONFIG apt-get -qq update',
+             f"chroot \"$1\" env -u APT_CONFIG apt-get -qq --no-install-recommends satisfy '{', '.join(needs)}'",
              "copy-in tests/packaging/guest.service /etc/systemd/system",
              'chroot "$1" sh -ec "systemctl enable guest; systemctl disable redis-server; systemctl mask apt-daily.timer apt-daily-upgrade.timer"',
              'printf "127.0.0.1 localhost guest\\n::1 localhost\\n" >"$1/etc/hosts"; echo guest >"$1/etc/hostname"']
