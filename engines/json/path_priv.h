@@ -65,7 +65,7 @@ bool json__walk(const struct json_walk *w, const struct json_segment *s, json_re
 struct json_list json__evaluate(struct json_search *s, const struct json_expr *e, json_ref current);
 bool json__holds(struct json_search *s, const struct json_expr *e, json_ref current);
 
-/* An invalid pattern matches nothing. The search keeps the last pattern until json__regex_free(). */
+/* An invalid pattern matches nothing, and one that is too large fails the search. The search keeps the last pattern until json__regex_free(). */
 bool json__regex_matches(struct json_search *s, struct bytes text, struct bytes pattern,
                          bool whole);
 void json__regex_free(struct json_search *s);

@@ -68,13 +68,32 @@ static bool take(struct reader *r, const char *token)
 static struct bytes take_name(struct reader *r)
 {
     const uint8_t *first = r->at;
-    while (r->at < r->end && is_in_name(*r->at))
+    /* A tilde at the end asks for the keys. */
+    while (r->at < r->end && (is_in_name(*r->at) || (*r->at == '~' && r->at > first &&
+                                                     r->at + 1 < r->end && is_in_name(r->at[1]))))
         r->at++;
     return bytes_view(first, (size_t)(r->at - first));
 }
 
-/* Either kind of quotes. An escape that JSON does not know stays as it is, for the sake of regular expressions. */
-static struct bytes take_quoted(struct reader *r)
+/* Returns how many bytes the escape at the start of `raw` takes, after writing its character. 0: JSON has no such escape. */
+static size_t put_escape(struct reader *r, struct bytes raw, uint8_t **to)
+{
+    /* A surrogate pair is two escapes. */
+    for (size_t len = raw.data[1] == 'u' ? 6 : 2; len <= raw.len && len <= 12; len += 6) {
+        uint8_t quoted[14] = {'"'};
+        memcpy(quoted + 1, raw.data, len);
+        quoted[len + 1] = '"';
+        json_ref value = json_parse(bytes_view(quoted, len + 2), r->arena).value;
+        if (value == NULL) continue;
+        struct bytes character = json_string_of(value);
+        *to = mempcpy(*to, character.data, character.len);
+        return len;
+    }
+    return 0;
+}
+
+/* Either kind of quotes. A literal may be a regular expression, so \b and the escapes that JSON does not know stay as they are. */
+static struct bytes take_quoted(struct reader *r, bool is_name)
 {
     uint8_t quote = *r->at++;
     const uint8_t *first = r->at;
@@ -84,10 +103,13 @@ static struct bytes take_quoted(struct reader *r)
     if (!take_now(r, (char)quote)) (void)fail(r, "the end of the string");
     if (memchr(raw.data, '\\', raw.len) == NULL) return raw;
     uint8_t *text = arena_alloc(r->arena, raw.len), *to = text;
-    for (size_t i = 0; i < raw.len; i++) {
-        uint8_t next = i + 1 < raw.len ? raw.data[i + 1] : 0;
-        if (raw.data[i] == '\\' && (next == '\\' || next == '"' || next == '\'')) i++;
-        *to++ = raw.data[i];
+    for (size_t i = 0, taken; i < raw.len; i += taken) {
+        uint8_t next = raw.data[i] == '\\' && i + 1 < raw.len ? raw.data[i + 1] : 0;
+        bool is_escape = next != 0 && (next != 'b' || is_name);
+        taken = is_escape ? put_escape(r, bytes_view(raw.data + i, raw.len - i), &to) : 0;
+        if (taken > 0) continue;
+        taken = 1u + (next == '\'');
+        *to++ = raw.data[i + taken - 1];
     }
     return bytes_view(text, (size_t)(to - text));
 }
@@ -118,7 +140,7 @@ static struct json_segment *read_selector(struct reader *r)
     struct json_segment s = {.kind = SEGMENT_INDEX, .end = INT64_MAX, .step = 1};
     if (peek(r) == '"' || peek(r) == '\'') {
         s.kind = SEGMENT_NAME;
-        s.name = take_quoted(r);
+        s.name = take_quoted(r, true);
     } else if (take(r, "*")) {
         s.kind = SEGMENT_ALL;
     } else if (take(r, "?")) {
@@ -252,7 +274,7 @@ static struct json_expr *read_literal(struct reader *r)
 {
     struct json_expr *e = new_expr(r, DO_LITERAL);
     if (*r->at == '"' || *r->at == '\'') {
-        struct bytes text = take_quoted(r);
+        struct bytes text = take_quoted(r, false);
         uint8_t *value = arena_alloc(r->arena, JSON_HEAD_MAX + text.len);
         memcpy(json_put_string_head(value, text.len), text.data, text.len);
         e->literal = value;

@@ -69,8 +69,16 @@ static bool print_path(const struct json_call *c, struct printing *p)
 
 struct get {
     struct json_layout layout;
+    struct bytes format;
     uint32_t *paths, count; /* their arguments, each path once */
 };
+
+/* With any other word after it, FORMAT is the legacy path of a member. */
+static bool is_format(struct bytes word)
+{
+    return bytes_is(word, "STRING") || bytes_is(word, "STRINGS") || bytes_is(word, "EXPAND") ||
+           bytes_is(word, "EXPAND1");
+}
 
 static bool read_get_options(struct exec *x, struct get *g)
 {
@@ -83,6 +91,8 @@ static bool read_get_options(struct exec *x, struct get *g)
             if (bytes_is(word, "INDENT")) option = &g->layout.indent;
             if (bytes_is(word, "NEWLINE")) option = &g->layout.newline;
             if (bytes_is(word, "SPACE")) option = &g->layout.space;
+            if (bytes_is(word, "FORMAT") && i + 1 < x->argc && is_format(x->argv[i + 1]))
+                option = &g->format;
         }
         if (option != NULL && ++i == x->argc) {
             exec_reply_arity(x);
@@ -94,7 +104,8 @@ static bool read_get_options(struct exec *x, struct get *g)
             is_new = !bytes_equal(x->argv[g->paths[k]], word);
         if (is_new) g->paths[g->count++] = i;
     }
-    return true;
+    return g->format.len == 0 || bytes_is(g->format, "STRING") ||
+           json__refuse(x, "ERR JSON.GET has only FORMAT STRING: use JSON.RESP for nested replies");
 }
 
 /* An object with a member for each path. If one of them begins with `$`, all give arrays. */

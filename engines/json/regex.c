@@ -48,6 +48,12 @@ static struct json_regex *compile(struct json_search *s, struct bytes pattern, b
     int error;
     r->code = pcre2_compile(pattern.data, pattern.len, options, &error, &offset, compiling);
     pcre2_compile_context_free(compiling);
+    /* A valid pattern that cannot be evaluated must not count as one that matches nothing. */
+    if (r->code == NULL &&
+        (error == PCRE2_ERROR_PATTERN_TOO_LARGE || error == PCRE2_ERROR_PARENTHESES_NEST_TOO_DEEP ||
+         error == PCRE2_ERROR_PATTERN_TOO_COMPLICATED || error == PCRE2_ERROR_HEAP_FAILED ||
+         error == PCRE2_ERROR_QUANTIFIER_TOO_BIG))
+        s->steps_left = -1;
     (void)json__spend(s, 50 + 4 * pattern.len);
     return r;
 }

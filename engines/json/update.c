@@ -124,6 +124,30 @@ static bool power_overflows(int64_t base, int64_t exponent, int64_t *out)
     return false;
 }
 
+/* Takes integers up to 2^64 - 1 too. */
+static bool wide_integer_of(json_ref v, __int128 *out)
+{
+    int64_t integer;
+    bool is_signed = json_integer_of(v, &integer);
+    *out = is_signed ? (__int128)integer : *v == TAG_UNSIGNED ? (__int128)load64(v + 1) : 0;
+    return is_signed || *v == TAG_UNSIGNED;
+}
+
+/* One of the two is above the largest signed integer. */
+static bool plan_wide(struct json_call *c, struct json_match *m, __int128 a, __int128 b, bool adds)
+{
+    __int128 whole;
+    bool overflows =
+        adds ? __builtin_add_overflow(a, b, &whole) : __builtin_mul_overflow(a, b, &whole);
+    if (overflows || whole < INT64_MIN || whole > UINT64_MAX)
+        return json__refuse(c->x, "ERR numeric overflow");
+    if (whole <= INT64_MAX) return set_to(m, json__integer(c->x, (int64_t)whole));
+    uint8_t *value = arena_alloc(c->x->scratch, JSON_HEAD_MAX);
+    *value = TAG_UNSIGNED;
+    store64(value + 1, (uint64_t)whole);
+    return set_to(m, value);
+}
+
 static bool plan_number(struct json_call *c, struct json_match *m, const struct update *u)
 {
     int64_t a, b, whole;
@@ -137,6 +161,10 @@ static bool plan_number(struct json_call *c, struct json_match *m, const struct 
         return overflows ? json__refuse(c->x, "ERR numeric overflow")
                          : set_to(m, json__integer(c->x, whole));
     }
+    __int128 wide_a, wide_b;
+    if (u->first != RAISE && wide_integer_of(m->value, &wide_a) &&
+        wide_integer_of(u->value, &wide_b))
+        return plan_wide(c, m, wide_a, wide_b, u->first == ADD);
     double x = json_number(m->value), y = json_number(u->value);
     double result = u->first == ADD ? x + y : u->first == MULTIPLY ? x * y : pow(x, y);
     if (!isfinite(result)) return json__refuse(c->x, "ERR result is not a number");

@@ -296,3 +296,33 @@ def test_a_value_is_not_multiplied_without_bound(command):
         assert b"more than 64 MB" in c.call_raw(command, "k", "$[*]", text({"list": list(range(12000))}))
         assert c.call("JSON.GET", "k") == document
         c.call(command, "k", "$[*]", text("x" * 100))
+
+
+@pytest.mark.parametrize("name", ["größe", "a\nb\tc\b", "😀", 'quote " and \\ /'])
+def test_a_name_that_a_library_has_quoted_finds_its_member(c, name):
+    c.call("JSON.SET", "k", "$", json.dumps({name: name, "list": [name]}))
+    assert json.loads(c.call("JSON.GET", "k", f"$[{json.dumps(name)}]")) == [name]
+    if "\b" not in name:
+        assert json.loads(c.call("JSON.GET", "k", f"$.list[?@ == {json.dumps(name)}]")) == [name]
+
+
+def test_corners_of_paths_and_options(c):
+    c.call("JSON.SET", "k", "$", '{"a~1b": "one two", "FORMAT": 1}')
+    assert c.call("JSON.GET", "k", "FORMAT", "STRING", "$.a~1b") == b'["one two"]'
+    assert c.call("JSON.GET", "k", r'$[?@ =~ "\btwo\b"]') == b'["one two"]'
+    assert c.call("JSON.GET", "k", "FORMAT") == b"1"
+    assert "FORMAT STRING" in refusal(c, "JSON.GET", "k", "FORMAT", "EXPAND", "$")
+
+
+@pytest.mark.parametrize("pattern", ["|".join(f"word{i:05}" for i in range(815)), "(" * 60 + "w" + ")" * 60], ids=["long", "deep"])
+def test_a_pattern_that_cannot_be_evaluated_deletes_nothing(c, pattern):
+    c.call("JSON.SET", "k", "$", '["w0001", "other"]')
+    assert "regular expression" in refusal(c, "JSON.DEL", "k", f'$[?!(@ =~ "{pattern}")]')
+    assert c.call("JSON.GET", "k") == b'["w0001","other"]'
+
+
+def test_integers_above_the_signed_ones_stay_exact(c):
+    c.call("JSON.SET", "k", "$", 2**64 - 3)
+    assert c.call("JSON.NUMINCRBY", "k", ".", 2) == b"%d" % (2**64 - 1)
+    assert "overflow" in refusal(c, "JSON.NUMINCRBY", "k", ".", 1) and "overflow" in refusal(c, "JSON.NUMMULTBY", "k", ".", 2**63)
+    assert c.call("JSON.NUMINCRBY", "k", ".", -2**63) == b"%d" % (2**63 - 1)
