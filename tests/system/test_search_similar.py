@@ -229,6 +229,8 @@ def test_errors_name_their_cause(c):
 def test_garbled_commands_get_one_reply_each(c):
     make_line(c)
     make_graph(c)
+    c.call("FT.ALTER", "i", "SCHEMA", "ADD", "n", "NUMERIC")
+    c.call("FT.COMPACT", "i")
     rng, tail = random.Random(2), ["LIMIT", 0, 3, "RETURN", 1, "t", "PARAMS", 4, "q", dense(1, 0), "s", sparse([(1, 1)])]
     commands = [[*(KNN if word == "Q" else word for word in text.split()), *tail] for text in (
         "FT.RECOMMEND i POSITIVE d:1 d:2 NEGATIVE d:3 K 3 FIELD v FILTER @kind:{odd}", "FT.CACHESEARCH i d:1 Q THRESHOLD 1 FALLBACK KNN 2",

@@ -169,7 +169,7 @@ static struct value finish_sum(FINISH)
 static struct value finish_average(FINISH)
 {
     UNUSED;
-    return without_noise(a->count == 0 ? 0 : a->sum / a->count);
+    return without_noise(a->count == 0 ? (double)NAN : a->sum / a->count);
 }
 
 static struct value finish_deviation(FINISH)

@@ -389,6 +389,7 @@ static void set_fields(struct node *n, struct args allowed, struct arena *arena)
         if (n->kind != NODE_WORD) continue;
         n->fields = n->fields.count == 0 ? allowed : common_names(n->fields, allowed, arena);
         n->has_no_fields = n->fields.count == 0;
+        n->has_infields = true;
     }
 }
 

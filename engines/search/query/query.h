@@ -51,6 +51,7 @@ struct node {
     int32_t slop; /* of the words of an AND; -1: any */
     bool has_slop, in_order;
     bool has_no_fields; /* INFIELDS has left the word none of its own fields. */
+    bool has_infields;  /* INFIELDS has given or narrowed its `fields`. */
     bool
         may_mean_empty; /* The tag is written `''`, which a field with INDEXEMPTY reads as the empty tag. */
     bool

@@ -378,7 +378,7 @@ void search__run_sug_get(struct exec *x)
     struct record *r;
     if (!read_getting(x, &g) || !read_key(x, &r)) return;
     if (r == NULL) {
-        reply_null(x->reply);
+        reply_array(x->reply, 0);
         return;
     }
     struct buf typed, found;

@@ -1,0 +1,32 @@
+"""What a search answers about a field, a value or a dictionary that is not there."""
+import pytest
+
+from moonlib.server import start_moon
+from moonlib.workspaces import refusal
+
+
+@pytest.fixture(name="c", scope="module")
+def fixture_c():
+    with start_moon(shards=2) as node, node.client() as c:
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT", "g", "TAG", "n", "NUMERIC")
+        c.call("HSET", "k", "t", "word", "g", "x")
+        yield c
+
+
+@pytest.mark.parametrize("dialect", [1, 2])
+@pytest.mark.parametrize("query", ["-@no:{x}", "word -@no:word", "@no:[0 1] | word", "@t|no:word", "-@no:[0 0 1 km]"])
+def test_a_condition_on_a_field_that_the_index_lacks_is_refused(c, query, dialect):
+    for command in "FT.SEARCH", "FT.AGGREGATE":
+        assert "Unknown field 'no'" in refusal(c, command, "i", query, "DIALECT", dialect)
+
+
+def test_infields_may_name_such_a_field(c):
+    assert c.call("FT.SEARCH", "i", "word", "INFIELDS", 2, "t", "no", "NOCONTENT") == [1, b"k"]
+
+
+def test_the_average_of_no_values_is_nan(c):
+    assert c.call("FT.AGGREGATE", "i", "*", "GROUPBY", 1, "@g", "REDUCE", "AVG", 1, "@n", "AS", "mean")[1][-1] == b"nan"
+
+
+def test_a_missing_dictionary_has_no_suggestions(c):
+    assert c.call("FT.SUGGET", "missing", "wo") == []
