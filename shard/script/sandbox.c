@@ -87,6 +87,8 @@ void script__push_load_globals(lua_State *l)
     script__open_load_redis(l);
     forbid_unknown(l);
     script__protect(l);
+    lua_pushvalue(l, -1);
+    lua_setfield(l, -3, "server");
     lua_setfield(l, -2, "redis");
     forbid_unknown(l);
     script__protect(l);
@@ -164,5 +166,7 @@ void script__sandbox(lua_State *l)
         script__protect(l);
         lua_setglobal(l, libraries[i].name);
     }
+    lua_getglobal(l, "redis");
+    lua_setglobal(l, "server"); /* Valkey's name for it. */
     protect_globals(l);
 }

@@ -543,3 +543,10 @@ def test_a_number_that_fits_no_int_is_no_log_level_and_no_replication_flag(node,
     with node.client() as c:
         assert c.call_raw("EVAL", f"redis.log({number}, 'x')", 0).startswith(b"-ERR Invalid debug level")
         assert c.call_raw("EVAL", f"redis.set_repl({number})", 0).startswith(b"-ERR Invalid replication flags")
+
+
+def test_scripts_and_functions_know_valkeys_name_for_the_server():
+    with start_moon() as node, node.client() as c:
+        assert c.call("EVAL", "return server.call('INCR', KEYS[1])", 1, "n") == 1
+        c.call("FUNCTION", "LOAD", "#!lua name=l\nserver.register_function('up', function(keys) return server.call('INCR', keys[1]) end)")
+        assert c.call("FCALL", "up", 1, "n") == 2
