@@ -14,7 +14,8 @@ from moonlib.copies import done
 from moonlib.definitions import all_agree, library, moonctl
 from moonlib.psync import catch_up, follow
 from moonlib.resp import ReplyError, encode
-from moonlib.server import ROOT, start_moon, start_oracle
+from moonlib.server import ROOT, moon_binary, start_moon, start_oracle
+from moonlib.service import filtered
 from moonlib.slots import key_on
 from moonlib.together import client_of, together, until
 from moonlib.workspaces import Workspace, refusal
@@ -127,6 +128,20 @@ def test_memory_is_bounded_and_a_killed_process_is_replaced(node, g):
         os.kill(pid, signal.SIGKILL)
         until(lambda pid=pid: ") Z" in Path(f"/proc/{pid}/stat").read_text(encoding="ascii") and len(os.listdir(f"/proc/{pid}/task")) == 1)
     assert run(g, "1") == 1
+
+
+@pytest.mark.skipif("san/" in moon_binary(), reason="a sanitizer needs more address space itself")
+def test_a_limit_of_address_space_is_named():
+    with start_moon(prefix=["prlimit", f"--as={4 << 30}"]) as node, node.client() as c:
+        with pytest.raises(ReplyError, match="ulimit -v"):
+            load(c, "same", "falkor.register('same', x => x)")
+
+
+def test_functions_run_in_the_service_of_debians_redis(tmp_path):
+    with start_moon(binary=filtered(moon_binary(), tmp_path)) as node, node.client() as c:
+        c.call("CONFIG", "SET", "graph-udf-timeout-ms", 60000)
+        load(c, "litter", "falkor.register('make', () => { for (let i = 0; i < 100; i++) Array.from({length: 9999}, () => ({})); return 1 })")
+        assert c.call("GRAPH.QUERY", "g", "RETURN litter.make()")[1] == [[1]]
 
 
 def test_many_callers_and_transactions(node):

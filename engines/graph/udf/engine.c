@@ -50,6 +50,15 @@ static bool load_engine(void)
     return true;
 }
 
+/* JavaScriptCore sets the scheduling policy of each thread that it starts, and Debian's unit for Redis kills a process for that. This
+ * definition takes the place of libc's, which Moon itself never calls. */
+__attribute__((used, visibility("default"))) int
+pthread_setschedparam(pthread_t thread, int policy, const struct sched_param *parameters)
+{
+    (void)thread, (void)policy, (void)parameters;
+    return 0;
+}
+
 /* ---- limits */
 
 static struct {

@@ -9,6 +9,7 @@
 #include <signal.h>
 #include <spawn.h>
 #include <stdio.h>
+#include <sys/resource.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -21,6 +22,8 @@
 #define STEP_NS 100000
 #define STEP_WORK (STEP_NS / 20)
 #define READ_BYTES 8192u
+#define ENGINE_ADDRESS_BYTES                                                                       \
+    (UINT64_C(256) << 30) /* JavaScriptCore surely starts with this much. */
 /* A query may continue on another thread, so the address of errno must not be kept across a suspension. */
 #define OWN_ERRNO __attribute__((noinline))
 
@@ -177,6 +180,12 @@ static bool report_end(struct gctx *c, struct udf_process *p)
                          UDF_ERROR "out of memory: JavaScript took more than %" PRId64
                                    " bytes. Keep less, or raise graph-udf-memory",
                          p->memory_limit);
+    struct rlimit addresses;
+    if (WIFSIGNALED(status) && WTERMSIG(status) != SIGKILL &&
+        getrlimit(RLIMIT_AS, &addresses) == 0 && addresses.rlim_cur < ENGINE_ADDRESS_BYTES)
+        return gctx_fail(c, "ERR JavaScriptCore reserves more address space than this node may "
+                            "have, though it uses little of it: lift `ulimit -v` (systemd: "
+                            "LimitAS), and limit the node by maxmemory or a cgroup");
     return gctx_fail(c, UDF_ERROR "the JavaScript process ended with %s %d: try again",
                      WIFEXITED(status) ? "status" : "signal",
                      WIFEXITED(status) ? WEXITSTATUS(status) : WTERMSIG(status));
