@@ -47,7 +47,7 @@ def build_in(suite, name, sources):
     sh(f"""mkdir -p {root}/{name}; find {root}/{name} -mindepth 1 -maxdepth 1 ! -name build -exec rm -r {{}} +
            {sources} | tar -x -C {root}/{name}
            unshare -m sh -ec 'mount -t proc proc {root}/proc; mount --rbind /dev {root}/dev
-                              chroot {root} sh -ec "cd /{name}; sh deploy/setup deps; make -s -j{os.cpu_count()} deb"'""")
+                              chroot {root} sh -ec "cd /{name}; sh deploy/setup deps; apt-get install -y -qq --no-install-recommends dpkg-dev; make -s -j{os.cpu_count()} deb"'""")
     return next((root / name / "build/deb").glob("moon_*.deb"))
 
 
