@@ -1,26 +1,33 @@
-/* moonctl data: check, repair. The log is the journal's to read, and this room may not know it: the program
- * `moon` beside this one does the work (moon --check-log) and its lines and exit status pass through. */
+/* moonctl data: a node's files. For check and repair the program `moon` beside this one does the work
+ * (moon --check-log), and its lines and exit status pass through. The other actions are in aside.c. */
 #include "cli/args.h"
-#include "cli/cli.h"
+#include "cli/aside.h"
 #include "cli/moon.h"
+#include "cli/output.h"
 
-#define USAGE "moonctl data check|repair DIR [--dry-run] [--yes]"
+#define USAGE "moonctl data check|repair|list|restore|delete DIR [NAME] [OPTION…]"
 #define NEXT_USAGE "`moonctl data --help` shows the form."
+enum action { CHECK, REPAIR, LIST, RESTORE, DELETE };
 
 struct data {
     bool yes, dry_run;
-    const char *action, *dir;
+    enum action action;
+    const char *dir, *name;
 };
 
-static const char epilogue[] = "check says whether the WAL is whole, and what a repair would lose; "
-                               "it changes nothing. Exit 10: damaged.\n"
-                               "repair cuts the WAL at the damage: what follows it in that WAL, "
-                               "and what depends on it, is given up.\n"
-                               "DIR is the data directory (dir) of a node that is stopped.\n"
-                               "\nexamples:\n"
-                               "  moonctl data check /var/lib/moon\n"
-                               "  moonctl data repair /var/lib/moon --dry-run\n"
-                               "  moonctl data repair /var/lib/moon --yes\n";
+static const char epilogue[] =
+    "DIR is the data directory (dir) of a node. For check and repair the node must be stopped.\n"
+    "  check    says whether the WAL is whole, and what a repair would lose. Exit 10: damaged\n"
+    "  repair   cuts the WAL at the damage: what follows it, and what depends on it, is given up\n"
+    "  list     shows the files that the node set aside when it was to take a lesser copy\n"
+    "  restore  writes the keys of such a copy into a running node or cluster; the options of\n"
+    "           `moonctl restore` follow NAME\n"
+    "  delete   deletes such a copy\n"
+    "\nexamples:\n"
+    "  moonctl data check /var/lib/moon\n"
+    "  moonctl data repair /var/lib/moon --dry-run\n"
+    "  moonctl data list /var/lib/moon\n"
+    "  moonctl data restore /var/lib/moon 20261224T214510.250Z-ahead --merge -h 10.0.0.5\n";
 
 /* Options may stand before and after DIR. */
 static enum cli_exit parse(struct data *d, int argc, char **argv, bool *helped)
@@ -35,25 +42,26 @@ static enum cli_exit parse(struct data *d, int argc, char **argv, bool *helped)
          .target = &moon_key_file,
          .help = "keys of what is encrypted"},
         {.name = "yes", .kind = ARGS_FLAG, .target = &d->yes, .help = "do not ask"},
+        OUTPUT_OPTIONS,
     };
-    struct args args = {.usage = USAGE,
-                        .epilogue = epilogue,
-                        .options = options,
-                        .options_count = COUNT_OF(options)};
-    const char *words[3]; /* one more than there may be, to name it */
+    struct args args = ARGS(USAGE, options, epilogue);
+    const char *words[4] = {NULL}; /* one more than there may be, to name it */
     uint32_t count = 0;
     enum args_result result = args_parse_words(&args, argc, argv, words, COUNT_OF(words), &count);
     *helped = result == ARGS_HELPED;
     if (result != ARGS_DONE) return *helped ? CLI_OK : CLI_USAGE;
-    if (count > 2)
-        return cli_fail(CLI_USAGE, NEXT_USAGE, "data: one word too many: \"%.64s\"", words[2]);
-    if (count < 2) return cli_fail(CLI_USAGE, NEXT_USAGE, "data: check or repair, and a directory");
-    d->action = words[0];
+    int action = args_action(&args, words[0]);
+    if (action < 0) return CLI_USAGE;
+    uint32_t wanted = action >= RESTORE ? 3 : 2;
+    if (count > wanted)
+        return cli_fail(CLI_USAGE, NEXT_USAGE, "data: one word too many: \"%.64s\"", words[wanted]);
+    if (count < wanted || action == RESTORE)
+        return cli_fail(CLI_USAGE, NEXT_USAGE, "data: %s takes a directory%s", words[0],
+                        action >= RESTORE ? " and a name, before any option" : "");
+    d->action = (enum action)action;
     d->dir = words[1];
-    bool known = strcmp(d->action, "check") == 0 || strcmp(d->action, "repair") == 0;
-    return known ? CLI_OK
-                 : cli_fail(CLI_USAGE, NEXT_USAGE, "data: \"%.64s\" is neither check nor repair",
-                            d->action);
+    d->name = words[2];
+    return CLI_OK;
 }
 
 static enum cli_exit run_moon(const char *dir, bool repair)
@@ -66,9 +74,13 @@ enum cli_exit cli_data(int argc, char **argv)
 {
     struct data d = {0};
     bool helped = false;
+    if (argc > 1 && strcmp(argv[1], "restore") == 0 && (argc != 3 || argv[2][0] != '-'))
+        return aside_restore(argc - 1, argv + 1);
     enum cli_exit code = parse(&d, argc, argv, &helped);
     if (code != CLI_OK || helped) return code;
-    bool check = strcmp(d.action, "check") == 0;
+    if (d.action == LIST) return aside_list(d.dir);
+    if (d.action == DELETE) return aside_remove(d.dir, d.name, d.yes, d.dry_run);
+    bool check = d.action == CHECK;
     if (!check && !d.yes && !d.dry_run && !cli_can_confirm()) return CLI_REFUSED;
     code = run_moon(d.dir, false); /* the plan */
     if (check || code != CLI_UNHEALTHY) return code;

@@ -6,12 +6,12 @@
 #include <stdio.h>
 
 #include "cli/agent.h"
+#include "cli/findings.h"
 #include "cli/members.h"
 #include "cli/output.h"
 #include "shard/base/clock.h"
 #include "shard/rt/sock.h"
 
-#define CERTIFICATE_DAYS_MIN 14
 #define FSYNC_MS_MAX 100
 #define SKEW_S_MAX 1
 
@@ -57,12 +57,19 @@ static void check_node(struct bytes info)
         doctor_report("fsync", warn_if(fsync_ms > FSYNC_MS_MAX),
                       "Writes wait for a slow disk: put `dir` on a faster or less busy one.",
                       "the last took %.1f ms", fsync_ms);
-    double days = fields_number(info, "tls_certificate_expires_in_seconds") / 86400;
-    if (days != 0)
-        doctor_report("certificate",
-                      days < 0 ? VERDICT_PROBLEM : warn_if(days < CERTIFICATE_DAYS_MIN),
-                      "Clients refuse an expired one. Renew the files; the node reloads them.",
-                      "%.1f days left", days);
+}
+
+/* Another member is named, and only if it needs attention. */
+static void check_certificates(const struct member *m, struct bytes info, bool is_self)
+{
+    for (size_t i = 0; i < COUNT_OF(certificate_kinds); i++) {
+        const struct certificate_kind *kind = &certificate_kinds[i];
+        double days = fields_number(info, kind->field) / 86400;
+        enum verdict verdict = days < 0 ? VERDICT_PROBLEM : warn_if(days < CERTIFICATE_DAYS_MIN);
+        if (days == 0 || (!is_self && verdict == VERDICT_OK)) continue;
+        doctor_report(i == 0 ? "certificate" : "ca-certificate", verdict, kind->remedy,
+                      "%s%s%.1f days left", is_self ? "" : m->address, is_self ? "" : ": ", days);
+    }
 }
 
 static bool binds_beyond_loopback(const struct resp_value *settings, const char *name)
@@ -181,6 +188,12 @@ static void check_member(const struct members *members, struct member *m, struct
         doctor_report("version", VERDICT_WARNING, "Finish the upgrade, replicas first.",
                       "%s runs %.*s, this node %.*s", m->address, BYTES_ARG(version),
                       BYTES_ARG(own_version));
+    check_certificates(m, info, m == members->self);
+    if (fields_number(info, "aside_copies") > 0)
+        doctor_report("aside", VERDICT_WARNING,
+                      "They may hold writes that are nowhere else: see `moonctl data list DIR`.",
+                      "%s has set aside %.0f copies of its files", m->address,
+                      fields_number(info, "aside_copies"));
     double skew_s = clock_skew_s(m->peer);
     if (skew_s > SKEW_S_MAX)
         doctor_report("clock", VERDICT_WARNING,

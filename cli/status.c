@@ -3,26 +3,32 @@
 #include <stdio.h>
 
 #include "cli/agent.h"
+#include "cli/findings.h"
 #include "cli/output.h"
 
 #define RETRY_S 0.25
 #define WATCH_S 2
-#define FULL_SHARE 0.99 /* of maxmemory: the use hovers around it while writes are refused */
 
 struct survey {
     struct members members;
-    struct bytes *infos; /* of each member; empty if it does not answer */
-    struct buf problems; /* lines: the address, a tab, a sentence */
+    struct bytes *infos;        /* of each member; empty if it does not answer */
+    struct buf problems, notes; /* lines: the address, a tab, a sentence */
+    bool told_of_votes;         /* All nodes see the same Raft log, so one finding is enough. */
 };
+
+static void add_lines(struct buf *to, const struct member *m, struct buf *lines)
+{
+    for (struct bytes rest = buf_bytes(lines); rest.len > 0;) {
+        struct bytes line = fields_cut(&rest, '\n');
+        buf_addf(to, "%s\t%.*s\n", m->address, BYTES_ARG(line));
+    }
+    buf_free(lines);
+}
 
 static void find_problems(struct survey *s, struct member *m, struct bytes info,
                           bool readiness_only)
 {
-    struct buf found;
-    buf_init(&found, MEM_BASE);
-    double limit = fields_number(info, "maxmemory"),
-           used = fields_number(info, "used_memory") -
-                  fields_number(info, "mem_not_counted_for_evict");
+    struct buf found = {.tag = MEM_BASE}, notes = {.tag = MEM_BASE};
     if (m->peer->failure != CLI_OK)
         buf_addf(&found, "%s\n", m->peer->why);
     else if (m->failed)
@@ -30,26 +36,12 @@ static void find_problems(struct survey *s, struct member *m, struct bytes info,
                  "the cluster has marked it as failed; if it is gone for good: CLUSTER FORGET %s\n",
                  m->id);
     fields_why_not_ready(info, &found);
-    if (!readiness_only) {
-        if (limit > 0 && used >= limit * FULL_SHARE &&
-            bytes_is(fields_text(info, "maxmemory_policy"), "noeviction"))
-            buf_addf(&found, "memory is full and writes are refused: see `moonctl keys big`, or "
-                             "raise maxmemory\n");
-        if (bytes_is(fields_text(info, "rdb_last_bgsave_status"), "err") ||
-            bytes_is(fields_text(info, "aof_last_bgrewrite_status"), "err"))
-            buf_addf(
-                &found,
-                "the last save or checkpoint failed: see the node's log and `moonctl doctor`\n");
-        if (fields_text(info, "cluster_raft_role").len > 0 &&
-            fields_text(info, "cluster_raft_leader").len == 0)
-            buf_addf(&found, "the Raft log has no leader, so no failover can happen: see "
-                             "`moonctl raft status`\n");
-    }
-    for (struct bytes rest = buf_bytes(&found); rest.len > 0;) {
-        struct bytes line = fields_cut(&rest, '\n');
-        buf_addf(&s->problems, "%s\t%.*s\n", m->address, BYTES_ARG(line));
-    }
-    buf_free(&found);
+    if (!readiness_only) findings_of_node(info, &found, &notes);
+    size_t before = found.len;
+    if (!readiness_only && !s->told_of_votes) findings_of_votes(info, &found);
+    s->told_of_votes |= found.len > before;
+    add_lines(&s->problems, m, &found);
+    add_lines(&s->notes, m, &notes);
 }
 
 static struct survey take_survey(struct peer *node, bool local)
@@ -73,6 +65,7 @@ static void free_survey(struct survey *s)
 {
     members_free(&s->members);
     buf_free(&s->problems);
+    buf_free(&s->notes);
 }
 
 static void show_state(const struct survey *s)
@@ -81,13 +74,19 @@ static void show_state(const struct survey *s)
                                               : AS_WORDS("unhealthy", STYLE_RED));
 }
 
-static void show_problems(const struct survey *s)
+static void show_lines(const char *name, const char *columns, const struct buf *lines)
 {
-    output_table("problems", "node problem");
-    for (struct bytes rest = buf_bytes(&s->problems); rest.len > 0;) {
+    output_table(name, columns);
+    for (struct bytes rest = buf_bytes(lines); rest.len > 0;) {
         struct bytes line = fields_cut(&rest, '\n'), address = fields_cut(&line, '\t');
         OUTPUT_ROW(AS_TEXT(address), AS_TEXT(line));
     }
+}
+
+static void show_problems(const struct survey *s)
+{
+    show_lines("problems", "node problem", &s->problems);
+    if (s->notes.len > 0) show_lines("notes", "node note", &s->notes);
 }
 
 /* ---- status */
@@ -229,7 +228,8 @@ enum cli_exit cli_health(int argc, char **argv)
         OUTPUT_OPTIONS,
     };
     struct args args = ARGS("moonctl health [OPTION…]", options,
-                            "Exit 0 if all nodes answer and can work; else 10, and the reasons.\n"
+                            "Exit 0 if all nodes work and any one of them may be taken down; else "
+                            "10, and the reasons.\n"
                             "\nexamples:\n"
                             "  moonctl health\n"
                             "  moonctl health --wait 60s && ./deploy\n"

@@ -40,6 +40,10 @@ var faults = map[string]fault{
 	"disk-lost":      {diskLost, survivable | onDisk | kills | forgets},
 	"power-loss":     {func(s scene) { s.killFor(s.alone(), s.alone()) }, survivable | onDisk | kills | forgets},
 	"power-loss-all": {powerLossOfAll, kills | forgets},
+	"wal-emptied":    {damaged(emptyWAL), kills | forgets},
+	"wal-truncated":  {damaged(truncateWAL), kills | forgets},
+	"wal-repaired":   {damaged(repairWAL), kills | forgets},
+	"rolled-back":    {damaged(rollBack), kills | forgets},
 }
 
 func (f fault) is(t trait) bool { return f.traits&t != 0 }
@@ -54,14 +58,18 @@ func (s scene) holdThen(undo func()) {
 	undo()
 }
 
-// killFor kills nodes, of which some also lose power.
-func (s scene) killFor(nodes, powerless []*node) {
+func killAtOnce(nodes []*node) {
 	for _, n := range nodes {
 		n.signal(syscall.SIGSTOP) // so that all die at one moment
 	}
 	for _, n := range nodes {
 		n.kill()
 	}
+}
+
+// killFor kills nodes, of which some also lose power.
+func (s scene) killFor(nodes, powerless []*node) {
+	killAtOnce(nodes)
 	for _, n := range powerless {
 		n.losePower(s.rng)
 	}

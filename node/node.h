@@ -34,6 +34,8 @@ enum role_limit {
     ROLE_FEW_REPLICAS = 1 << 4, /* Writes get NOREPLICAS; set by role_count_replicas(). */
     /* A script or query has exceeded busy-reply-threshold, so clients get BUSY. */
     ROLE_BUSY = 1 << 5,
+    ROLE_DISK_LOW = 1 << 6, /* Writes that add data get MISCONF (persistence/disk.h). */
+    ROLE_FENCED = 1 << 7,   /* Another site has taken over, so writes are refused (site/site.h). */
 };
 /* Workers send this signal to wake the main thread while the data loads. */
 #define LOAD_BELL SIGUSR1

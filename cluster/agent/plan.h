@@ -4,8 +4,12 @@
 #ifndef MOON_CLUSTER_AGENT_PLAN_H
 #define MOON_CLUSTER_AGENT_PLAN_H
 
+#include "cluster/agent/size.h"
 #include "cluster/agent/view.h"
 #include "shard/base/limits.h"
+
+/* Load affects the balancing only if the average group uses this percentage of a CPU. */
+#define AGENT_LOAD_THAT_COUNTS 30
 
 struct agent_step {
     enum agent_action action;
@@ -51,5 +55,10 @@ struct agent_entry {
 /* Builds the entry for a step. `fresh` is the id to use for a new group or migration. */
 void agent_step_entry(const struct agent_view *v, const struct agent_step *step,
                       struct topo_id fresh, struct agent_entry *out);
+/* Builds the entry of a move from the real sizes of the source's slots, passing over those that do
+ * not fit. Returns false if no move is left that is possible and of use. */
+MUST_CHECK bool agent_step_weighed_entry(const struct agent_view *v, const struct agent_step *step,
+                                         const struct slot_size *sizes, struct topo_id fresh,
+                                         struct agent_entry *out);
 
 #endif

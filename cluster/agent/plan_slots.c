@@ -2,9 +2,10 @@
  * thread runs them. Groups first get an even share of the slots. Then slots move from a group
  * whose data size or load stands out to the lightest group.
  *
- * The planner knows only the average over a group's slots, so one large slot could be passed
- * around for ever. To prevent that, a group that has taken load gives none away for an hour, and
- * no group goes below half of its share. */
+ * The planner knows only the average over a group's slots. It says how many should move, and the
+ * source then picks them by their real sizes (agent_step_weighed_entry()). So that no slots are
+ * passed around for ever, a group that has taken load gives none away for an hour, and no group
+ * goes below half of its share. */
 #include "cluster/agent/plan.h"
 
 #define MOVE_SLOTS_MAX 2048u
@@ -13,8 +14,6 @@
 #define GROUPS_PER_MOVE 8u
 /* Data size affects the balancing only if the average group has at least this much. */
 #define BYTES_THAT_COUNT (64 << 20)
-/* Load affects the balancing only if the average group uses this percentage of a CPU. */
-#define LOAD_THAT_COUNTS 30
 /* Slots move for balance if the heaviest and lightest group differ by this fraction of the
  * average weight. */
 #define OUTSTANDING 0.25
@@ -39,7 +38,7 @@ static struct scales scales_of(const struct agent_view *v)
         load += g->load_per_slot * g->slots;
     }
     double bytes_part = bytes >= (double)BYTES_THAT_COUNT * v->wanted ? 6 : 0;
-    double load_part = load >= (double)LOAD_THAT_COUNTS * v->wanted ? 3 : 0;
+    double load_part = load >= (double)AGENT_LOAD_THAT_COUNTS * v->wanted ? 3 : 0;
     double parts = 1 + bytes_part + load_part;
     return (struct scales){.per_slot = 1 / parts / SLOT_COUNT,
                            .per_byte = bytes_part > 0 ? bytes_part / parts / bytes : 0,
@@ -225,11 +224,11 @@ static struct agent_step shed_load(const struct agent_view *v, const struct scal
 
 /* Returns the heaviest wanted group that can give slots and has more than `above`, or NULL. */
 static struct agent_group *heaviest_source(const struct agent_view *v, const struct scales *s,
-                                           uint32_t above)
+                                           uint32_t above, bool for_load)
 {
     struct agent_group *best = NULL;
     EACH_GROUP (g, v) {
-        if (g->wanted && g->slots > above && can_give(g) &&
+        if (g->wanted && g->slots > above && can_give(g) && (!for_load || !g->keeps_slots) &&
             (best == NULL || weight(s, g) > weight(s, best)))
             best = g;
     }
@@ -251,9 +250,9 @@ struct agent_step agent_plan_slots(const struct agent_view *v)
         if (step.action != AGENT_WAIT) return step;
     }
     if (v->serving > v->wanted) return NOTHING;
-    struct agent_group *source = heaviest_source(v, &s, s.share);
+    struct agent_group *source = heaviest_source(v, &s, s.share, false);
     struct agent_step step = source != NULL ? even_out(v, &s, source) : NOTHING;
     if (step.action != AGENT_WAIT || !s.by_data || moving > 0) return step;
-    source = heaviest_source(v, &s, s.share / 2);
+    source = heaviest_source(v, &s, s.share / 2, true);
     return source != NULL ? shed_load(v, &s, source) : NOTHING;
 }

@@ -181,6 +181,56 @@ static void plan_migration(const struct topology *t, const struct agent_step *s,
                                .target_epoch = target->epoch};
 }
 
+/* Returns true if the slots fit into every member of the target, also while they arrive. */
+static bool fits(const struct agent_group *target, struct move_size move)
+{
+    EACH_MEMBER_OF (m, target) {
+        if (m->gone || m->room_bytes == UINT64_MAX) continue;
+        uint64_t peak_room = m->room_bytes + m->vitals->memory_max_bytes / 20;
+        if (move.bytes > m->room_bytes || move.bytes + move.transit > peak_room) return false;
+    }
+    return true;
+}
+
+/* Returns how many bytes a move may carry. One for the balance must not overshoot. */
+static double bytes_allowed(const struct agent_step *s)
+{
+    double ahead =
+        s->source->bytes_per_slot * s->source->slots - s->group->bytes_per_slot * s->group->slots;
+    double planned = 2 * s->source->bytes_per_slot * s->slots;
+    return s->action != AGENT_MOVE_LOAD ? (double)UINT64_MAX
+           : ahead / 2 > planned        ? ahead / 2
+                                        : planned;
+}
+
+bool agent_step_weighed_entry(const struct agent_view *v, const struct agent_step *s,
+                              const struct slot_size *sizes, struct topo_id fresh,
+                              struct agent_entry *e)
+{
+    const struct topo_group *source = topology_group_find(v->topology, s->source->id);
+    struct move_size move = {0};
+    uint32_t count = 0, used = 0;
+    plan_migration(v->topology, s, fresh, e);
+    struct topo_range *end = e->ranges + TOPOLOGY_RANGES_MAX; /* They are found last to first. */
+    for (uint16_t slot = SLOT_COUNT; slot-- > 0 && count < s->slots;) {
+        struct move_size more = move_size_with(move, sizes[slot]);
+        if (topology_owner(v->topology, slot) != source || !fits(s->group, more) ||
+            (double)more.bytes > bytes_allowed(s))
+            continue;
+        if (used == 0 || (end - used)->first != slot + 1) (end - ++used)->last = slot;
+        (end - used)->first = slot;
+        move = more;
+        count++;
+    }
+    e->body.move.ranges = end - used;
+    e->body.move.ranges_count = used;
+    /* The data may lie in a few slots that cannot move. Moving the others would change nothing. */
+    bool by_load = s->source->load_per_slot * s->source->slots >= AGENT_LOAD_THAT_COUNTS;
+    bool of_use = s->action != AGENT_MOVE_LOAD || by_load ||
+                  (double)move.bytes >= s->source->bytes_per_slot * s->slots / 10;
+    return count > 0 && of_use;
+}
+
 void agent_step_entry(const struct agent_view *v, const struct agent_step *s, struct topo_id fresh,
                       struct agent_entry *e)
 {

@@ -65,6 +65,41 @@ static const char *shared_place(const struct agent_view *v, const struct agent_g
     return g->staying < 2 ? NULL : machine ? "on one machine" : zone ? "in one zone" : NULL;
 }
 
+/* Returns true if members have restarted, and none can be promoted without an operator. */
+static bool awaits_recovery(const struct agent_group *g)
+{
+    bool any = false;
+    EACH_MEMBER_OF (m, g) {
+        if (m->alive && m->in_sync) return false;
+        any |= agent_says(m, VITALS_GROUP_WAITS | VITALS_GROUP_UNPROVEN);
+    }
+    return any && !agent_is_stranded(g) && agent_fullest_replica(g) != NULL;
+}
+
+static void survey_recovery(struct survey *s, const struct agent_group *g)
+{
+    const struct agent_node *best = agent_fullest_replica(g), *absent = NULL;
+    EACH_MEMBER_OF (m, g) {
+        if (!m->alive && m->successor == NULL && (absent == NULL || m->standing != TOPO_OUTSIDE))
+            absent = m;
+    }
+    struct agent_address at = agent_address_of(&best->topo->info);
+    if (absent != NULL && !agent_says(best, VITALS_GROUP_UNPROVEN))
+        tell(s, absent, "unserved",
+             "%u slots wait for this node, which may have acknowledged writes that the others "
+             "lack: start it with its data directory, or give those up with CLUSTER FAILOVER "
+             "TAKEOVER on %s, which has %" PRIu64 " keys",
+             g->slots, at.text, best->vitals->keys);
+    else
+        tell(
+            s, g->primary, "unserved",
+            "its %u slots are not served, because no willing member can show that it has all "
+            "acknowledged writes: bring back a disk that was lost, or give up the writes after "
+            "its position (CLUSTER GROUP INFO) with CLUSTER FAILOVER TAKEOVER on %s, which has the "
+            "best copy, with %" PRIu64 " keys",
+            g->slots, at.text, best->vitals->keys);
+}
+
 static void survey_copies(struct survey *s, const struct agent_group *g)
 {
     const struct agent_view *v = s->view;
@@ -78,7 +113,7 @@ static void survey_copies(struct survey *s, const struct agent_group *g)
     if (copies < s->counts.copies_min) s->counts.copies_min = copies;
     if (copies >= wanted) return;
     s->counts.groups_short++;
-    if (agent_is_stranded(g)) return;
+    if (agent_is_stranded(g) || awaits_recovery(g)) return;
     tell(s, g->primary, "replicas", "its group has %u of %u copies in sync: %s", copies, wanted,
          g->staying >= wanted ? "a replica is down or still catching up"
          : v->shape.primaries != 0
@@ -111,6 +146,7 @@ static void survey_group(struct survey *s, const struct agent_group *g)
     const struct agent_shape *shape = &s->view->shape;
     const char *place = shared_place(s->view, g);
     if (agent_is_stranded(g)) survey_stranded(s, g);
+    if (awaits_recovery(g)) survey_recovery(s, g);
     survey_copies(s, g);
     s->counts.groups_in_one_place += place != NULL;
     if (place != NULL)
@@ -171,11 +207,12 @@ struct cluster_health agent_survey(const struct agent_view *v, struct buf *lines
 bool agent_is_placed(const struct agent_view *v, struct topo_id node)
 {
     const struct agent_node *me = agent_view_node(v, node);
-    if (me == NULL || !v->has_shape) return true;
+    if (me == NULL) return true;
     EACH_NODE (n, v) {
-        if (!n->alive && n->topo->number < me->topo->number &&
-            agent_same_name(&n->topo->info, &me->topo->info))
+        if (v->has_shape && !n->alive && n->topo->number < me->topo->number &&
+            place_same_name(&n->topo->info, &me->topo->info))
             return false;
     }
-    return me->group == NULL || me->group->slots == 0 || me->in_sync;
+    return me->group == NULL || me->group->slots == 0 || me->in_sync ||
+           (!v->has_shape && me->group->members == 1);
 }

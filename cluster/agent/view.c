@@ -66,13 +66,6 @@ static struct agent_node describe_node(const struct agent_view *v, const struct 
                                .room_bytes = room_of(vitals)};
 }
 
-bool agent_same_name(const struct topo_node_info *a, const struct topo_node_info *b)
-{
-    if (a->port != b->port || a->tls_port != b->tls_port || !bytes_equal(a->hostname, b->hostname))
-        return false;
-    return a->hostname.len > 0 || (a->ip.len > 0 && bytes_equal(a->ip, b->ip));
-}
-
 /* Returns the newer live node with the same host and port as a silent one, or NULL. If several
  * live nodes share the name, as behind a load balancer, it identifies none of them. */
 static struct agent_node *find_successor(const struct agent_view *v,
@@ -80,7 +73,7 @@ static struct agent_node *find_successor(const struct agent_view *v,
 {
     struct agent_node *found = NULL;
     EACH_NODE (n, v) {
-        if (!n->alive || !agent_same_name(&n->topo->info, &silent->topo->info)) continue;
+        if (!n->alive || !place_same_name(&n->topo->info, &silent->topo->info)) continue;
         if (found != NULL || n->topo->number < silent->topo->number) return NULL;
         found = n;
     }
@@ -131,6 +124,7 @@ static void describe_group(struct agent_view *v, struct agent_group *g,
         g->bytes_per_slot = (double)vitals->data_bytes / vitals->slots;
         g->load_per_slot = (double)vitals->cpu_percent / vitals->slots;
     }
+    g->keeps_slots = agent_says(g->primary, VITALS_KEEPS_SLOTS);
     v->unowned_slots -= g->slots;
 }
 
@@ -156,9 +150,9 @@ struct agent_node *agent_fullest_replica(const struct agent_group *g)
 {
     struct agent_node *best = NULL;
     EACH_MEMBER_OF (m, g) {
-        if (m->alive && m->vitals != NULL && !m->witness &&
-            (best == NULL || m->vitals->offset > best->vitals->offset))
-            best = m;
+        if (!m->alive || m->vitals == NULL || m->witness) continue;
+        if (agent_says(m, VITALS_BEST_COPY)) return m;
+        if (best == NULL || m->vitals->offset > best->vitals->offset) best = m;
     }
     return best;
 }

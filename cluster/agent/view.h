@@ -40,6 +40,7 @@ struct agent_group {
     bool moving;                          /* Slots are migrating to or from the group. */
     /* The group has taken load from another group within the last hour, so it gives none away. */
     bool rests;
+    bool keeps_slots; /* Its primary has found that a move would not improve the balance. */
     /* agent_view_count() derives the remaining fields. */
     struct agent_node *first;
     uint32_t members, leaving, lost;
@@ -90,6 +91,11 @@ static inline bool agent_stays(const struct agent_node *n)
 {
     return !n->gone && !n->leaving && !n->witness;
 }
+/* Returns true if the node is alive and its vitals have one of these flags. */
+static inline bool agent_says(const struct agent_node *n, uint32_t flags)
+{
+    return n->alive && n->vitals != NULL && (n->vitals->flags & flags) != 0;
+}
 /* Returns true if the group's slots are unserved and no failover will change that: its primary is
  * down, and no live member has all acknowledged writes. */
 bool agent_is_stranded(const struct agent_group *g);
@@ -105,6 +111,5 @@ struct agent_address {
     char text[280];
 };
 struct agent_address agent_address_of(const struct topo_node_info *info);
-bool agent_same_name(const struct topo_node_info *a, const struct topo_node_info *b);
 
 #endif

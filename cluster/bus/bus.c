@@ -374,6 +374,8 @@ void bus__link_up(struct bus_link *l)
     if (!bus__address_split(l->local_name, l->talk.node.local_ip, sizeof l->talk.node.local_ip,
                             &port))
         l->talk.node.local_ip[0] = '\0';
+    if (!bus__address_split(l->name, l->talk.node.remote_ip, sizeof l->talk.node.remote_ip, &port))
+        l->talk.node.remote_ip[0] = '\0';
     seed_met(b, l);
     if (p->dial == l) p->dial = NULL;
     struct bus_link *former = p->link;

@@ -51,8 +51,8 @@ struct bus_node {
     uint32_t version; /* The protocol version of this link, the highest that both sides speak. */
     /* The bus address that it announces; "" if it cannot be dialled. */
     char address[RAFT_ADDRESS_BYTES_MAX];
-    char local_ip[48]; /* The IP address of our end of the link. */
-    bool dialled;      /* This node dialled the other one. */
+    char local_ip[48], remote_ip[48]; /* The IP addresses of the two ends of the link. */
+    bool dialled;                     /* This node dialled the other one. */
 };
 
 struct bus_events {

@@ -251,6 +251,7 @@ void loop__before_change(struct loop *l)
     delta_backlog_clear(&l->backlog);
     l->pushed_version = 0;
     l->quorum = (struct quorum){0};
+    l->votes.spare = l->votes.taken_up = false;
     l->retiring_until_ms = 0;
 }
 

@@ -125,6 +125,10 @@ struct loop {
     uint64_t sweep_at_ms;  /* When to look for idle links. */
     struct gossip *gossip; /* NULL if the voters are fixed. */
     struct quorum quorum;
+    struct {
+        bool spare;    /* The Raft log could do without any one node at the last tick. */
+        bool taken_up; /* This node has got its vote, or has seen that it needs none. */
+    } votes;
     uint64_t quorum_changed_ms; /* On the leader: when the leadership or the voters last changed. */
     uint64_t status_at_ms, health_tick_ms;
     struct watched watched;

@@ -20,7 +20,10 @@ enum meta_message_type {
     META_WELCOME = 10,
     META_REFUSE = 11, /* The reason, as text. */
     META_RETIRE = 12, /* Asks the leader to take a node's vote away. The body is a Name message. */
-    META_BROADCAST = 13,   /* Part of a batch of published messages. The body is a Piece message. */
+    META_BROADCAST = 13, /* Part of a batch of published messages. The body is a Piece message. */
+    META_ASK_ADDRESSES =
+        14,                /* No body. This and the next type belong to node/cluster/addresses.c. */
+    META_ADDRESSES = 15,   /* Lines of a node id, a space and that node's bus address. */
     META_ASK_APPLIED = 40, /* This and the next type belong to node/catalog/log.c. */
     META_HAS_APPLIED = 41,
     META_SENTINEL = 42,    /* No body. Clients are using the sender as a sentinel. */

@@ -56,6 +56,12 @@ struct peer *group__peer(struct group *g, struct topo_id node)
     return NULL;
 }
 
+struct peer *group__primary(struct group *g)
+{
+    struct peer *p = group__peer(g, g->next.primary.node);
+    return p != NULL && same_incarnation(p->who, g->next.primary) ? p : NULL;
+}
+
 uint64_t group__since(const struct group *g, uint64_t then_ms)
 {
     assert(then_ms <= g->in.now_ms);
@@ -114,7 +120,19 @@ void group_receive(struct group *g, struct topo_id from, const struct group_hear
     if (heartbeat->history != g->orders.history || heartbeat->incarnation != p->who.incarnation)
         return;
     p->heartbeat = *heartbeat;
+    if (!heartbeat->has_lineage)
+        p->heartbeat.lineage = (struct lineage){.flags = LINEAGE_SUM,
+                                                .history = heartbeat->position.history,
+                                                .flows = 1,
+                                                .offset = {heartbeat->position.offset}};
     p->heartbeat_is_new = true;
+}
+
+static void send_heartbeat(struct group *g, const struct peer *to)
+{
+    struct group_heartbeat h = g->heartbeat;
+    h.has_lineage &= topology_node_find(g->in.topology, to->who.node)->info.level >= LINEAGE_LEVEL;
+    g->out.send(g->out.ctx, to->who.node, &h);
 }
 
 static void send_heartbeats(struct group *g)
@@ -133,7 +151,7 @@ static void send_heartbeats(struct group *g)
             g->orders.role == GROUP_PRIMARY
                 ? p->granted_ms == 0
                 : b->stamp_ms != sent->stamp_ms && same_incarnation(p->who, g->orders.primary);
-        if (due || (p->heartbeat_is_new && answer)) g->out.send(g->out.ctx, p->who.node, b);
+        if (due || (p->heartbeat_is_new && answer)) send_heartbeat(g, p);
         p->heartbeat_is_new = false;
     }
     g->sent = *b;
@@ -188,7 +206,8 @@ static bool same_orders(const struct group_orders *a, const struct group_orders 
     if (a->role != b->role || a->service != b->service || !topo_id_equal(a->group, b->group) ||
         a->epoch != b->epoch || a->history != b->history || a->mode != b->mode ||
         !same_incarnation(a->me, b->me) || !same_incarnation(a->primary, b->primary) ||
-        a->too_few != b->too_few || a->replicas_count != b->replicas_count)
+        a->source.known != b->source.known || a->too_few != b->too_few ||
+        a->replicas_count != b->replicas_count)
         return false;
     for (uint32_t i = 0; i < a->replicas_count; i++)
         if (!same_incarnation(a->replicas[i].who, b->replicas[i].who) ||
@@ -264,12 +283,14 @@ static void begin_tenure(struct group *g)
 {
     const struct tenure *old = &g->tenure;
     uint64_t opens_ms = 0;
+    struct lineage_source source = {.known = true, .fork = g->in.report->lineage};
     if (old->bound && same_incarnation(g->next.primary, g->in.me)) {
         /* If this member was not in sync, the previous primary relied on a lease from the Raft
          * log rather than from this member. That lease can no longer be renewed; wait until it
          * has expired. */
         if (!old->was_in_sync && guard(ELIGIBLE_WAITS))
             opens_ms = g->in.now_ms + grace_ms(later(g->primary_lease_ms, tenths(g, 10)));
+        source.recovered = old->cause >= TOPO_RESTART;
         g->promoted_at = g->in.report->position;
         g->lost_bytes = 0;
         for (uint32_t i = 0; i < old->peers_count; i++)
@@ -283,6 +304,7 @@ static void begin_tenure(struct group *g)
     memset(&g->tenure, 0, sizeof g->tenure);
     g->tenure.began_ms = g->in.now_ms;
     g->tenure.opens_ms = opens_ms;
+    if (same_incarnation(g->next.primary, g->in.me)) g->tenure.source = source;
     g->sent.stamp_ms = 0;
 }
 
@@ -290,6 +312,7 @@ static void take_part(struct group *g)
 {
     const struct topo_group *topo = g->topo;
     struct group_orders *o = &g->next;
+    o->cluster = topology_cluster_id(g->in.topology);
     o->group = topo->id;
     o->epoch = topo->epoch;
     o->history = topo->history;
@@ -310,6 +333,7 @@ static void take_part(struct group *g)
         group__lead(g);
     else
         group__follow(g);
+    o->source = g->tenure.source;
 }
 
 static const struct topo_group *find_group(const struct group *g)
@@ -327,7 +351,8 @@ bool group_step(struct group *g, const struct group_inputs *in)
     if (g->started_ms == 0) g->started_ms = in->now_ms;
     if (in->now_ms - g->in.now_ms > tenths(g, PAUSE_TENTHS)) g->awake_ms = in->now_ms;
     if (g->log.answered) g->log.answered_ms = in->now_ms;
-    g->log.answered = g->hurry = false;
+    g->log.answered = g->hurry = g->has_best_copy = false;
+    g->recovery = RECOVERY_NONE;
     g->step_ms = in->now_ms - g->in.now_ms;
     g->in = *in;
     g->topo = find_group(g);
@@ -355,6 +380,8 @@ struct group_status group_status(const struct group *g)
                                  .lease_until_ms = g->lease_until_ms,
                                  .successor = g->tenure.successor,
                                  .promotion_due = due,
+                                 .recovery = g->recovery,
+                                 .has_best_copy = g->has_best_copy,
                                  .request_pending = g->request.kind != GROUP_NO_REQUEST,
                                  .request_error = g->request.error,
                                  .lost_bytes = g->lost_bytes};

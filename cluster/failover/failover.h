@@ -25,6 +25,9 @@ struct group_heartbeat {
     uint32_t lease_ms, flags, claim;
     struct group_position position;
     struct topo_id successor;
+    bool has_lineage;
+    struct lineage lineage;
+    struct bytes encoded_lineage; /* Only wire.c uses this field. */
 };
 void group_heartbeat_encode(const struct group_heartbeat *heartbeat, struct buf *out);
 MUST_CHECK bool group_heartbeat_decode(struct bytes body, struct group_heartbeat *out);
@@ -89,6 +92,17 @@ void group_request(struct group *g, enum group_request request);
 
 /* ---- The member's status as of the last group_step(). */
 
+/* Where the group stands when its primary is gone and this member does not have all acknowledged
+ * writes in memory. */
+enum group_recovery {
+    RECOVERY_NONE,
+    RECOVERY_LEADS, /* This member is to be promoted. */
+    RECOVERY_OTHER, /* Another member is. */
+    RECOVERY_WAITS, /* A member that may have more has not come back. */
+    /* All are back, and no willing member provably has all acknowledged writes. */
+    RECOVERY_UNPROVEN,
+};
+
 struct group_status {
     const struct group_orders *orders;
     const char *state; /* One of the state names listed in docs/operating/failover.md. */
@@ -97,6 +111,8 @@ struct group_status {
      * fit. */
     struct topo_id successor;
     bool promotion_due; /* This member proposed its own promotion less than a lease time ago. */
+    enum group_recovery recovery;
+    bool has_best_copy; /* During a recovery, a TAKEOVER on this member loses the least. */
     bool request_pending;
     const char *request_error; /* Why the last CLUSTER FAILOVER failed, or NULL. */
     /* How many bytes another member is known to have been ahead of this one, at most, when this
@@ -120,6 +136,8 @@ struct group_status group_status(const struct group *g);
     X(INTACT, "a member with half a copy is no candidate") \
     X(IN_SYNC_ONLY, "in sync modes a member that fell behind is no candidate") \
     X(RESTART_WAITS, "in sync mode a restarted member waits for all that were in sync") \
+    X(FSYNC_WAITS, "so it does in sync-fsync, for its disk may have been rolled back") \
+    X(LINEAGE, "a former primary without a lineage does not pass for the best copy") \
     X(SHRINK_FIRST, "commits wait for a member until the Raft log has taken it out") \
     X(CATCH_UP, "a member enters the in-sync set only with all that was committed without it") \
     X(JOINER_STAYS, "commits wait for a member while its entry may still be applied") \

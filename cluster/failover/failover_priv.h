@@ -1,5 +1,5 @@
 /* cluster/failover/failover_priv.h: the state shared by failover.c (what every member does),
- * primary.c and replica.c. Only the control thread uses it.
+ * primary.c, replica.c and recovery.c. Only the control thread uses it.
  *
  * In these files a member "stands" when it runs for promotion. A proposal is "bound" while its
  * entry may still be applied, which only a new epoch of the group can rule out. */
@@ -24,6 +24,7 @@ enum heartbeat_flag {
     HEARTBEAT_ASKS_HANDOVER = 8,
     /* The replica is shutting down, and waits to be taken out of the in-sync set. */
     HEARTBEAT_STOPS = 16,
+    HEARTBEAT_RECOVERED = 32, /* See lineage_source.recovered. */
 };
 /* A claim says how good a member's data is for promotion; higher is better. */
 enum claim {
@@ -73,6 +74,7 @@ struct attempt {
 struct tenure {
     uint64_t began_ms;
     uint64_t unserved_ms; /* When commands began to be held back; 0 if they are not. */
+    struct lineage_source source;
     uint32_t peers_count;
     struct peer peers[TOPOLOGY_MEMBERS_MAX];
     /* These fields are used on the primary. */
@@ -99,6 +101,8 @@ struct group {
     struct group_orders next;
     struct group_heartbeat heartbeat;
     uint64_t next_lease_ms;
+    enum group_recovery recovery;
+    bool has_best_copy;
     bool hurry;
 
     /* The orders (orders.h) last given to the data plane. The next two fields are the lease last
@@ -158,6 +162,9 @@ static inline uint64_t grace_ms(uint64_t lease_ms)
 const struct topo_group_member *group__member(const struct group *g, struct topo_id node);
 /* Returns NULL if there is no such peer. */
 struct peer *group__peer(struct group *g, struct topo_id node);
+/* Returns the primary, or NULL if the process that was made primary has ended, which shows in
+ * its node having registered a new incarnation. */
+struct peer *group__primary(struct group *g);
 /* Returns the time since then_ms, counting only from this node's last pause and the last change
  * of primary. */
 uint64_t group__since(const struct group *g, uint64_t then_ms);
@@ -175,6 +182,9 @@ bool group__log_answers(struct group *g);
  * and state. */
 void group__lead(struct group *g);
 void group__follow(struct group *g);
+/* Decides whether a member that does not have all acknowledged writes in memory may be promoted
+ * (recovery.c). docs/operating/failover.md has these rules as a table. */
+enum group_recovery group__recovery(struct group *g, bool *is_best_out);
 /* Returns the error reply for a CLUSTER FAILOVER that has not made this member primary. */
 const char *group__request_obstacle(struct group *g);
 

@@ -8,9 +8,8 @@
 #ifndef MOON_CLUSTER_FAILOVER_ORDERS_H
 #define MOON_CLUSTER_FAILOVER_ORDERS_H
 
-#include "cluster/topology/entry.h"
+#include "cluster/failover/lineage.h"
 #include "shard/base/boot_clock.h"
-#include "shard/base/limits.h"
 
 /* The clock that a real node, as opposed to the simulator, uses for leases. */
 static inline uint64_t group_clock_ms(void)
@@ -47,6 +46,7 @@ struct group_orders {
     uint64_t serial; /* Rises with every change of the orders. */
     enum group_role role;
     enum group_service service;
+    struct topo_cluster_id cluster;
     struct topo_id group;
     /* The group's epoch. Unlike `history`, it also changes with the slots and the in-sync set;
      * replication streams survive such a change. */
@@ -54,6 +54,7 @@ struct group_orders {
     uint64_t history; /* Changes with every promotion; streams of another history are refused. */
     enum topo_mode mode;
     struct topo_member me, primary;
+    struct lineage_source source; /* Where the primary's data comes from. */
     /* On a primary: fewer members are in sync than the group requires, so writes get NOREPLICAS
      * and nothing commits. */
     bool too_few;
@@ -85,12 +86,14 @@ struct group_report {
     bool intact;
     bool persistent;  /* The node's data survives a restart (appendonly yes). */
     bool disk_failed; /* The node's WAL cannot be written. */
+    bool disk_low;    /* The node refuses writes that add data, to keep its disk's reserve. */
     /* A shard has not returned to its event loop for a while, so it neither sends writes nor
      * reads acknowledgements. */
     bool stalled;
     /* A shard or its disk has made no progress for so long that another member should serve. */
     bool hangs;
     struct group_position position;
+    struct lineage lineage; /* It is valid only if the data is intact. */
     /* On a primary: the progress of the replicas, in any order. A member that is not listed has
      * no replication stream. */
     uint32_t replicas_count;

@@ -16,25 +16,12 @@ static const struct topo_group_member *self(const struct group *g)
     return group__member(g, g->in.me.node);
 }
 
-/* Returns the primary, or NULL if the process that was made primary has ended, which shows in
- * its node having registered a new incarnation. */
-static struct peer *primary_of(struct group *g)
-{
-    struct peer *p = group__peer(g, g->next.primary.node);
-    return p != NULL && same_incarnation(p->who, g->next.primary) ? p : NULL;
-}
-
 static bool is_primary_node(const struct group *g, struct topo_id node)
 {
     return topo_id_equal(g->topo->primary, node);
 }
 
 /* ---- ranking the candidates */
-
-static bool is_known(struct group_position at)
-{
-    return at.history != 0 || at.offset != 0;
-}
 
 static enum claim own_claim(const struct group *g)
 {
@@ -43,78 +30,39 @@ static enum claim own_claim(const struct group *g)
     if (!r->intact && guard(INTACT)) return CLAIM_NONE;
     if (m->standing != TOPO_OUTSIDE && m->incarnation == g->in.me.incarnation)
         return CLAIM_IN_MEMORY;
-    if (m->standing != TOPO_OUTSIDE && r->persistent) return CLAIM_ON_DISK;
+    if (lineage_is_foreign(&r->lineage, g->topo->id)) return CLAIM_NONE;
+    bool blank = (r->lineage.flags & LINEAGE_BLANK) != 0 && guard(LINEAGE);
+    if (m->standing != TOPO_OUTSIDE && r->persistent && !blank) return CLAIM_ON_DISK;
     if (is_primary_node(g, m->node)) return CLAIM_EMPTY;
-    return is_known(r->position) ? CLAIM_BEHIND : CLAIM_NONE;
+    return r->lineage.history != 0 || r->lineage.stream != 0 ? CLAIM_BEHIND : CLAIM_NONE;
 }
 
 static bool is_better(const struct group *g, const struct peer *p)
 {
     struct group_position theirs = p->heartbeat.position, ours = g->heartbeat.position;
-    if (p->heartbeat.claim != g->heartbeat.claim) return p->heartbeat.claim > g->heartbeat.claim;
-    /* A primary that restarts with a different number of shards has all its data but no
-     * position. */
-    if (is_primary_node(g, p->who.node) && !is_known(theirs)) return true;
-    if (is_primary_node(g, g->in.me.node) && !is_known(ours)) return false;
     if (theirs.history != ours.history) return theirs.history > ours.history;
     if (theirs.offset != ours.offset) return theirs.offset > ours.offset;
-    if (is_primary_node(g, g->in.me.node)) return false;
-    return is_primary_node(g, p->who.node) || topo_id_compare(p->who.node, g->in.me.node) < 0;
+    return topo_id_compare(p->who.node, g->in.me.node) < 0;
 }
 
+/* Counts the willing members that have all acknowledged writes in memory too, and more besides. */
 static uint32_t better_candidates(const struct group *g)
 {
-    assert(g->heartbeat.claim != CLAIM_NONE);
-    /* A better member that is unwilling to be promoted still counts if it may be the only one
-     * with the data. */
-    bool all_count = g->heartbeat.claim == CLAIM_EMPTY ||
-                     (g->topo->mode == TOPO_SYNC && g->heartbeat.claim != CLAIM_IN_MEMORY);
+    assert(g->heartbeat.claim == CLAIM_IN_MEMORY);
     uint32_t count = 0;
     for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
         const struct peer *p = &g->tenure.peers[i];
-        bool stands = (p->heartbeat.flags & HEARTBEAT_NOT_CANDIDATE) == 0;
-        count += group__hears(g, p) && (stands || all_count) && is_better(g, p);
+        count += group__hears(g, p) && p->heartbeat.claim == CLAIM_IN_MEMORY &&
+                 (p->heartbeat.flags & HEARTBEAT_NOT_CANDIDATE) == 0 && is_better(g, p);
     }
     return count;
-}
-
-/* Returns true if every member that could have a better claim has reported its claim in this
- * epoch. */
-static bool rivals_are_back(const struct group *g)
-{
-    for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
-        const struct peer *p = &g->tenure.peers[i];
-        bool rival = group__member(g, p->who.node)->standing != TOPO_OUTSIDE ||
-                     g->heartbeat.claim < CLAIM_ON_DISK;
-        if (rival && !(group__hears(g, p) && p->heartbeat.epoch == g->topo->epoch)) return false;
-    }
-    return true;
-}
-
-/* Decides whether a member that does not have all acknowledged writes in memory may be promoted.
- * docs/operating/failover.md has these rules as a table. */
-static bool may_recover(struct group *g)
-{
-    assert(g->tenure.gone_ms != 0 && g->heartbeat.claim != CLAIM_IN_MEMORY);
-    if (g->tenure.peers_count == 0) return true;
-    if (g->heartbeat.claim == CLAIM_NONE) return false;
-    if (g->heartbeat.claim == CLAIM_BEHIND && !guard(IN_SYNC_ONLY)) return true;
-    if (better_candidates(g) > 0) return false;
-    if (g->heartbeat.claim < CLAIM_ON_DISK) {
-        /* A primary that is merely silent needs no lease from this member, and may still be
-         * serving. */
-        if (g->topo->mode != TOPO_ASYNC || primary_of(g) != NULL) return false;
-    }
-    if (g->topo->mode == TOPO_SYNC_FSYNC || rivals_are_back(g)) return true;
-    if (g->topo->mode == TOPO_SYNC) return !guard(RESTART_WAITS);
-    return g->in.now_ms - g->tenure.gone_ms >= g->in.settings.restart_wait_ms;
 }
 
 /* ---- deciding whether to run for promotion */
 
 static bool primary_is_gone(struct group *g)
 {
-    const struct peer *p = primary_of(g);
+    const struct peer *p = group__primary(g);
     if (p == NULL || group__since(g, p->heard_ms) > tenths(g, SUSPECT_TENTHS)) return true;
     return (p->heartbeat.flags & HEARTBEAT_RESIGNS) != 0 && g->heartbeat.claim == CLAIM_IN_MEMORY &&
            self(g)->standing == TOPO_IN_SYNC;
@@ -122,7 +70,7 @@ static bool primary_is_gone(struct group *g)
 
 static bool is_successor(struct group *g)
 {
-    const struct peer *p = primary_of(g);
+    const struct peer *p = group__primary(g);
     return p != NULL && p->heartbeat.epoch == g->topo->epoch &&
            topo_id_equal(p->heartbeat.successor, g->in.me.node);
 }
@@ -150,9 +98,13 @@ static enum topo_cause reason_for_candidacy(struct group *g)
         uint64_t turn_ms = g->tenure.gone_ms + tenths(g, RANK_TENTHS * better_candidates(g));
         return willing && g->in.now_ms >= turn_ms ? TOPO_FAILOVER : NO_CAUSE;
     }
-    if (gone && g->request.kind == GROUP_TAKEOVER) return TOPO_RECOVER;
-    if (!willing || !may_recover(g)) return NO_CAUSE;
-    return g->tenure.peers_count == 0 ? TOPO_RESTART : TOPO_RECOVER;
+    if (!gone) return NO_CAUSE;
+    if (g->request.kind == GROUP_TAKEOVER) return TOPO_RECOVER;
+    if (g->tenure.peers_count == 0) return willing ? TOPO_RESTART : NO_CAUSE;
+    if (g->heartbeat.claim == CLAIM_BEHIND && !guard(IN_SYNC_ONLY)) return TOPO_RECOVER;
+    if (!g->in.report->intact && !guard(INTACT)) return TOPO_RECOVER;
+    g->recovery = group__recovery(g, &g->has_best_copy);
+    return g->recovery == RECOVERY_LEADS ? TOPO_RECOVER : NO_CAUSE;
 }
 
 const char *group__request_obstacle(struct group *g)
@@ -177,7 +129,7 @@ static bool leases_have_ended(struct group *g, enum topo_cause cause)
     /* A previous process of this node may have granted a lease just before it ended. */
     if (cause == TOPO_RECOVER && g->in.now_ms - g->started_ms < grace_ms(tenths(g, 10)))
         return false;
-    return primary_of(g) == NULL || g->in.now_ms >= g->promised_ms;
+    return group__primary(g) == NULL || g->in.now_ms >= g->promised_ms;
 }
 
 /* Proposes this member's promotion. All other members leave the in-sync set, because they may
@@ -247,16 +199,29 @@ static void grant(struct group *g, const struct peer *primary)
     g->promised_ms = later(g->promised_ms, g->in.now_ms + grace_ms(from->lease_ms));
 }
 
+/* Notes where the primary's data comes from. An older program does not say. */
+static void note_source(struct tenure *t, const struct peer *primary)
+{
+    if (t->source.known || primary == NULL || primary->heard_ms == 0) return;
+    t->source.known = true;
+    t->source.recovered = (primary->heartbeat.flags & HEARTBEAT_RECOVERED) != 0;
+    if (primary->heartbeat.has_lineage) t->source.fork = primary->heartbeat.lineage;
+}
+
 void group__follow(struct group *g)
 {
     assert(!same_incarnation(g->next.primary, g->in.me) && g->next.role == GROUP_FENCED);
     struct tenure *t = &g->tenure;
-    const struct peer *primary = primary_of(g);
+    const struct peer *primary = group__primary(g);
     g->heartbeat.claim = own_claim(g);
+    g->heartbeat.has_lineage = true;
+    g->heartbeat.lineage = g->in.report->lineage;
+    note_source(t, primary);
     if (!is_primary_node(g, g->in.me.node)) {
         g->next.service = GROUP_SERVE; /* The slot map redirects clients to the primary. */
         if (g->in.settings.no_failover || g->in.report->disk_failed || g->in.report->hangs ||
-            g->in.stopping)
+            g->in.stopping ||
+            (g->in.report->disk_low && primary != NULL && group__hears(g, primary)))
             g->heartbeat.flags |= HEARTBEAT_NOT_CANDIDATE;
         if (g->in.stopping) g->heartbeat.flags |= HEARTBEAT_STOPS;
     }

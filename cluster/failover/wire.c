@@ -17,12 +17,15 @@ WIRE_TABLE(group__, group_heartbeat, heartbeat,
       U32(group_heartbeat, claim),
       AT(group_heartbeat, "data_history", position.history, WIRE_U64, 8),
       AT(group_heartbeat, "data_offset", position.offset, WIRE_U64, 8),
-      FIXED(group_heartbeat, successor));
+      FIXED(group_heartbeat, successor),
+      AT(group_heartbeat, "lineage", encoded_lineage, WIRE_BYTES, sizeof(struct bytes)));
 // clang-format on
 
 void group_heartbeat_encode(const struct group_heartbeat *heartbeat, struct buf *out)
 {
-    enum rc rc = wire_encode(&group_heartbeat_wire, heartbeat, out);
+    struct group_heartbeat h = *heartbeat;
+    h.encoded_lineage = h.has_lineage ? lineage_bytes(&h.lineage) : BYTES_LIT("");
+    enum rc rc = wire_encode(&group_heartbeat_wire, &h, out);
     /* On failure nothing was appended. An empty heartbeat names no group and is ignored. */
     (void)rc;
 }
@@ -33,6 +36,9 @@ bool group_heartbeat_decode(struct bytes body, struct group_heartbeat *out)
     const char *why;
     wire_pool_init(&pool);
     enum rc rc = wire_decode(&group_heartbeat_wire, body, &pool, out, &why);
+    out->has_lineage = rc == RC_OK && out->encoded_lineage.len > 0;
+    if (out->has_lineage && !lineage_parse(out->encoded_lineage, &out->lineage)) rc = RC_INVALID;
+    out->encoded_lineage = bytes_view(NULL, 0);
     wire_pool_free(&pool);
     return rc == RC_OK && out->lease_ms <= GROUP_LEASE_MS_MAX && out->claim <= CLAIM_IN_MEMORY;
 }

@@ -21,6 +21,12 @@ enum vitals_flag {
     VITALS_DISK_FAILED = 4,
     VITALS_PERSISTENT = 8, /* The node has appendonly yes. */
     VITALS_LOADING = 16,
+    /* The node's group recovers (enum group_recovery): it waits for members, or has none that
+     * provably has everything. */
+    VITALS_GROUP_WAITS = 32,
+    VITALS_GROUP_UNPROVEN = 64,
+    VITALS_BEST_COPY = 128,   /* Of the members that are back, this one has the most. */
+    VITALS_KEEPS_SLOTS = 256, /* The node has found no slots worth moving for the balance. */
 };
 #define VITALS_SICK (VITALS_SHARD_HANGS | VITALS_DISK_HANGS | VITALS_DISK_FAILED)
 

@@ -157,6 +157,38 @@ bool membership_reaches_majority(const struct loop *l)
     return 2 * reached > l->quorum.voters_count;
 }
 
+static uint32_t voters_up(const struct loop *l)
+{
+    uint32_t up = 0;
+    for (uint32_t i = 0; i < l->quorum.voters_count; i++) {
+        const struct peer *p = peers__find(l, l->quorum.voters[i].node);
+        up += p != NULL ? health__is_alive(l, p) && !p->log_failed
+                        : loop__is_me(l, l->quorum.voters[i].node) && ctl_failure(l->ctl) == NULL;
+    }
+    return up;
+}
+
+/* Returns true if the Raft log would keep its majority without any one node. A new vote counts
+ * only once it is committed. */
+static bool has_vote_to_spare(const struct loop *l)
+{
+    uint32_t up = voters_up(l);
+    return up > 0 && 2 * (up - 1) > l->quorum.voters_count && (l->quorum.settled || l->votes.spare);
+}
+
+/* Notes whether this node has taken up its part in the Raft log since it started or joined: it
+ * votes, or the log has enough voters without it. Fewer than three nodes have one voter only. */
+static void review_votes(struct loop *l)
+{
+    uint32_t nodes = topology_nodes(loop__topology(l));
+    bool votes = health__votes(l, ctl_me(l->ctl));
+    l->votes.spare = has_vote_to_spare(l);
+    l->votes.taken_up |=
+        nodes > 1 && l->quorum.voters_count > 0 &&
+        (nodes < 3 ||
+         (votes ? l->quorum.settled : l->votes.spare && voters_up(l) == l->quorum.voters_count));
+}
+
 void health__take_own_log(struct loop *l)
 {
     struct rl_status s;
@@ -375,6 +407,7 @@ void health__tick(struct loop *l)
     discount_pause(l);
     health__take_own_log(l);
     update_watched(l);
+    review_votes(l);
     links__choose_mode(l);
     if (loop__leads(l)) check_nodes(l);
     if (l->now_ms < l->status_at_ms) return;
@@ -462,6 +495,9 @@ void membership_control(const struct loop *l, struct cluster_control *out)
         .raft_commit = s.commit_index,
         .raft_applied = s.applied_index,
         .raft_snapshot = s.snapshot_index,
+        .raft_voters_up = voters_up(l),
+        .raft_vote_to_spare = has_vote_to_spare(l),
+        .awaits_vote = !l->votes.taken_up && topology_nodes(loop__topology(l)) >= 3,
         .raft_members = told ? l->quorum.voters_count : s.members.count};
     if (s.failure != NULL)
         (void)snprintf(out->raft_failure, sizeof out->raft_failure, "%s", s.failure);

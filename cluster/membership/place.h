@@ -31,6 +31,14 @@ static inline struct place place_of(const struct topo_node_info *info,
                               machine.len > 0 ? crc32c(1, machine.data, machine.len) | 1 : 0};
 }
 
+/* Returns true if clients reach both nodes under the same host and port. */
+static inline bool place_same_name(const struct topo_node_info *a, const struct topo_node_info *b)
+{
+    if (a->port != b->port || a->tls_port != b->tls_port || !bytes_equal(a->hostname, b->hostname))
+        return false;
+    return a->hostname.len > 0 || (a->ip.len > 0 && bytes_equal(a->ip, b->ip));
+}
+
 /* Returns the penalty for having two copies at these places. A shared zone costs more than any
  * number of shared machines. */
 static inline uint32_t place_overlap(struct place a, struct place b)

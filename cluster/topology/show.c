@@ -368,6 +368,9 @@ static void add_control(const struct cluster_control *c, struct buf *b)
     buf_addf(b, "cluster_raft_applied_index:%" PRIu64 "\r\n", c->raft_applied);
     buf_addf(b, "cluster_raft_snapshot_index:%" PRIu64 "\r\n", c->raft_snapshot);
     buf_addf(b, "cluster_raft_members:%u\r\n", c->raft_members);
+    buf_addf(b, "cluster_raft_voters_up:%u\r\n", c->raft_voters_up);
+    buf_addf(b, "cluster_raft_vote_to_spare:%d\r\n", c->raft_vote_to_spare);
+    buf_addf(b, "cluster_raft_awaits_vote:%d\r\n", c->awaits_vote);
     buf_addf(b, "cluster_raft_failure:%s\r\n", c->raft_failure);
     buf_addf(b, "cluster_groups_sync:%u\r\n", c->groups_sync);
     buf_addf(b, "cluster_groups_async:%u\r\n", c->groups_async);

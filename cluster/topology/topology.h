@@ -15,7 +15,7 @@
  * cluster starts at its founder's level, and CLUSTER UPGRADE FINISH raises it. The features of a
  * level are neither used nor sent while the cluster is below it, so until then every node can
  * return to the older program. */
-#define TOPOLOGY_LEVEL 2u
+#define TOPOLOGY_LEVEL 3u
 
 struct topology;
 

@@ -1,7 +1,7 @@
 /* node/agent/jobs.c: carries out the planner's steps, on the control thread. The Raft leader
  * asks the planner for a step, records it as a job, and then carries it out. A step is done when
- * the planner no longer asks for it; until then it is retried. Promotions and AGENT_LEAVE are
- * done by the node that they name, which finds them in its topology. */
+ * the planner no longer asks for it; until then it is retried. Promotions, moves and AGENT_LEAVE
+ * are done by the node that they name, which finds them in its topology. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -92,11 +92,18 @@ static struct topo_id id_of(const struct agent_group *g)
     return g != NULL ? g->id : (struct topo_id){{0}};
 }
 
+/* Returns the node that a job for this step names, or NULL. */
+static const struct agent_node *node_of(const struct agent_step *step)
+{
+    return agent_weighs_slots(step) ? step->source->primary : step->node;
+}
+
 bool agent_job_is_for(const struct topology *t, const struct agent_job *job,
                       const struct agent_step *step)
 {
     const struct topo_migration *move = topology_migration_find(t, job->migration);
-    struct topo_id node_id = step->node != NULL ? step->node->topo->info.id : (struct topo_id){{0}};
+    struct topo_id node_id =
+        node_of(step) != NULL ? node_of(step)->topo->info.id : (struct topo_id){{0}};
     return job->action == step->action && topo_id_equal(job->node, node_id) &&
            topo_id_equal(job->group, id_of(step->group)) &&
            topo_id_equal(job->source, id_of(step->source)) &&
@@ -116,9 +123,9 @@ static void record(struct loop *l, const struct agent_step *step, uint64_t numbe
                             .failures = failures,
                             .text = buf_bytes(&text),
                             .error = error};
-    if (step->node != NULL) {
-        job.node = step->node->topo->info.id;
-        job.incarnation = step->node->topo->info.incarnation;
+    if (node_of(step) != NULL) {
+        job.node = node_of(step)->topo->info.id;
+        job.incarnation = node_of(step)->topo->info.incarnation;
     }
     if (step->source != NULL) rng_secret(&job.migration, sizeof job.migration);
     agent.proposing =
@@ -145,7 +152,9 @@ static void carry_out(struct loop *l, const struct agent_view *v, const struct a
     agent.error[0] = '\0';
     if (topo_id_is_none(fresh)) rng_secret(&fresh, sizeof fresh);
     agent_step_entry(v, step, fresh, entry);
-    if (entry->type != 0) {
+    if (agent_weighs_slots(step)) {
+        note_error("the source has found no slots that fit into the target: see its log");
+    } else if (entry->type != 0) {
         agent.proposing = ctl_propose(loop_ctl(l), &agent.call, entry->type, &entry->body, &why);
         if (!agent.proposing) note_error(why);
     } else if (step->action == AGENT_FORGET) {
@@ -262,6 +271,7 @@ static void obey(struct loop *l, const struct agent_job *job)
     const struct topo_group *g = topology_group_of(t, job->node);
     bool is_replica =
         g != NULL && topo_id_equal(g->id, job->group) && !topo_id_equal(g->primary, job->node);
+    if (!topo_id_is_none(job->source)) agent_begin_move(job);
     if (job->action == AGENT_PROMOTE && is_replica) group_request(cluster_group(), GROUP_HANDOVER);
     if (job->action == AGENT_TAKE_OVER && is_replica && topology_node_find(t, g->primary)->down)
         group_request(cluster_group(), GROUP_TAKEOVER);

@@ -6,6 +6,7 @@
 #include "cluster/agent/survey.h"
 #include "node/admin/latency_timeline.h"
 #include "node/agent/agent.h"
+#include "node/cluster/group.h"
 #include "node/cluster/watchdog.h"
 
 #define SAMPLE_MS 250u
@@ -39,12 +40,21 @@ static void sample_cpu(uint64_t elapsed_ms)
     cpu_us = now_us;
 }
 
+static uint32_t recovery_flags(void)
+{
+    struct group_status s = group_status(cluster_group());
+    return (s.recovery == RECOVERY_WAITS ? VITALS_GROUP_WAITS : 0u) |
+           (s.recovery == RECOVERY_UNPROVEN ? VITALS_GROUP_UNPROVEN : 0u) |
+           (s.has_best_copy ? VITALS_BEST_COPY : 0u);
+}
+
 static uint32_t own_flags(struct loop *l)
 {
     struct watchdog_report watched = watchdog_report();
     bool disk_failed = atomic_load(&node.shared.refusing) != 0 || ctl_failure(loop_ctl(l)) != NULL;
     bool persistent = stat_get(&node.workers[0]->shard.log_stats.is_on) != 0;
-    return (watched.shard_hangs ? VITALS_SHARD_HANGS : 0u) |
+    return recovery_flags() | (agent_keeps_slots(l) ? VITALS_KEEPS_SLOTS : 0u) |
+           (watched.shard_hangs ? VITALS_SHARD_HANGS : 0u) |
            (watched.disk_hangs ? VITALS_DISK_HANGS : 0u) | (disk_failed ? VITALS_DISK_FAILED : 0u) |
            (persistent ? VITALS_PERSISTENT : 0u);
 }

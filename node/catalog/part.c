@@ -4,6 +4,7 @@
  * which is called a review. */
 #include "node/acl/acl.h"
 #include "node/catalog/catalog_priv.h"
+#include "node/workspace/workspace.h"
 
 struct catalog_worker {
     uint32_t reviewed;
@@ -175,8 +176,17 @@ static void close_part(struct worker *w)
     catalog__wanted = NULL;
 }
 
+static bool has_workspace(struct bytes scope)
+{
+    struct defs *newest = log__newest();
+    bool found = newest != NULL && defs_find(newest, def_key(DEF_WORKSPACE, scope)) != NULL;
+    defs_release(newest);
+    return found;
+}
+
 static bool init(void)
 {
+    workspace_is_defined = has_workspace;
     requests__init();
     memory__init();
     return true;

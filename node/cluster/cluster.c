@@ -11,6 +11,7 @@
 #include "node/cluster/cluster_priv.h"
 #include "node/cluster/group.h"
 #include "node/cluster/links.h"
+#include "node/cluster/sizes.h"
 #include "node/cluster/watchdog.h"
 #include "node/migration/migration.h"
 #include "node/replication/group/flow.h"
@@ -85,6 +86,7 @@ static void take_map(struct worker *w)
     w->map = newest.map != NULL ? slotmap_hold(newest.map) : NULL;
     w->map_me = newest.me;
     (void)pthread_mutex_unlock(&newest.lock);
+    sizes__measure(w);
     if (w->index == 0) engine_withhold_new_types(has_older_member(w->map));
     if (w->index == 0) search_settings.has_older_member = has_older_member(w->map);
     /* The control thread's answers to worker 0 raise the same version as new maps do. */

@@ -212,6 +212,9 @@ static bool info_is_over(struct group_wait *wait, const struct group_inputs *in)
              "\r\nposition:%" PRIu64 "-%" PRIu64 "\r\n",
              topo->epoch, topo->history, s.lease_until_ms == GROUP_LEASE_FOREVER ? -1 : lease_ms,
              in->report->position.history, in->report->position.offset);
+    if (s.recovery >= RECOVERY_WAITS)
+        buf_addf(&g->text, "recovery:%s\r\nbest_copy:%d\r\n",
+                 s.recovery == RECOVERY_WAITS ? "waits-for-members" : "unproven", s.has_best_copy);
     for (uint32_t i = 0; i < topo->members_count; i++)
         describe_member(&g->text, in, topo, i);
     return finish(g, NULL);

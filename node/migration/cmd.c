@@ -296,7 +296,7 @@ static const struct cmd_spec subs[] = {
     {.name = "GETSLOTMIGRATIONS", .run_conn = run_list, .arity = 2, ADMIN(CMD_STALE), .since = "9.0.0", .complexity = "O(N), N the number of migrations", .preset = PRESET_ADMIN,
      .tips = "nondeterministic_output", .summary = "Lists the running and recent migrations of this node's slots.", .syntax = ""},
     {.name = "IMPORTSLOTS", .run_conn = run_importslots, .arity = 5, ADMIN(CMD_WRITE | CMD_NO_MULTI | CMD_SKIP_SLOWLOG), .since = "9.0.0", .complexity = "O(N), N the bytes of the effects", .preset = PRESET_ADMIN, .temporal = HISTORY_RECORDED,
-     .summary = "Internal: carries the data of a migration to its target.", .syntax = "id <EFFECTS units | SYNC version>"},
+     .summary = "Internal: carries the data of a migration to its target.", .syntax = "id <EFFECTS units | SYNC version | ROOM bytes>"},
     {.name = "MIGRATESLOTS", .run_conn = run_migrateslots, .arity = -4, ADMIN(CMD_STALE), .since = "9.0.0", .complexity = "O(N), N the number of slots", .preset = PRESET_ADMIN,
      .summary = "Starts an atomic migration of slots to another node.", .syntax = "SLOTSRANGE start-slot end-slot [start-slot end-slot ...] NODE node-id"},
     {.name = "MIGRATION", .run_conn = run_migration, .arity = -3, ADMIN(CMD_STALE), .since = "8.4.0", .complexity = "O(N), N the number of slots", .preset = PRESET_ADMIN,

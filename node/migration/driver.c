@@ -8,6 +8,7 @@
 
 #include "node/cdc/cdc.h"
 #include "node/cluster/links.h"
+#include "node/cluster/sizes.h"
 #include "node/migration/export.h"
 #include "shard/base/log.h"
 #include "shard/link/link.h"
@@ -192,6 +193,29 @@ static bool sync_target(struct driver *d)
                                    fail(d, "", BYTES_LIT("the target has not synced its WAL")));
 }
 
+/* Asks the target whether the slots fit into its memory, before it gets any of them. */
+static bool ask_for_room(struct driver *d)
+{
+    const struct slotmap *map = slot_export.map;
+    const struct slotmap_group *target =
+        &map->groups[slotmap_group_find(map, d->migration->target)];
+    if (map->nodes[target->primary].info.level < SIZES_LEVEL) return true;
+    struct slot_size *sizes = mem_alloc(MEM_CLUSTER, SLOT_COUNT * sizeof *sizes);
+    struct move_size move = {0};
+    char bytes[NUM_I64_TEXT_MAX];
+    bool measured = true;
+    for (uint64_t ticket = sizes_ask(); measured && !sizes_read(ticket, sizes);)
+        measured = nap(d);
+    EACH_SLOT (slot, d->migration) {
+        if (measured) move = move_size_with(move, sizes[slot]);
+    }
+    mem_free(MEM_CLUSTER, sizes, SLOT_COUNT * sizeof *sizes);
+    if (!measured) return false;
+    add_import(d, "ROOM", bytes_view(bytes, num_format_u64(bytes, move.bytes + move.transit)));
+    d->unanswered++;
+    return await_replies(d, 0);
+}
+
 /* ---- Sending the slots' data. */
 
 /* Sends the queue's current contents, in chunks of whole records. */
@@ -311,9 +335,9 @@ void *export__drive(void *unused)
     (void)sem_init(&d.answered, 0, 0);
     link_init(&d.link, PATIENCE_MS);
     d.link.interrupted = &slot_export.interrupted;
-    if (goes_on(&d) && dial(&d) && sync_target(&d) && step_to(&d, TOPO_MIG_COPY) && copy(&d) &&
-        step_to(&d, TOPO_MIG_CATCHUP) && catch_up(&d) && step_to(&d, TOPO_MIG_SWITCH) &&
-        hand_over(&d))
+    if (goes_on(&d) && dial(&d) && sync_target(&d) && ask_for_room(&d) &&
+        step_to(&d, TOPO_MIG_COPY) && copy(&d) && step_to(&d, TOPO_MIG_CATCHUP) && catch_up(&d) &&
+        step_to(&d, TOPO_MIG_SWITCH) && hand_over(&d))
         log_notice(
             "slots",
             "migration %s{migration} is done: %llu{bytes} bytes sent, slots frozen for %llu{ms} ms",

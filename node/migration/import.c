@@ -10,10 +10,12 @@
 #include "node/migration/export.h"
 #include "node/persistence/checkpoint.h"
 #include "node/replication/group/flow.h"
+#include "shard/db/cold.h"
 #include "shard/exec/replay.h"
 #include "shard/journal/record.h"
 
 #define PURGE_SLICE_NS 300000u
+#define MARGIN_SHARE 32u /* An import leaves one part in so many of maxmemory to the clients. */
 
 /* Checks the argument count. Most effects have the same arguments as their commands; opcode.def
  * describes the exceptions. */
@@ -90,7 +92,21 @@ static enum rc apply_history(struct shard *s, const struct journal_record_raw *r
     return temporal_import(s, &u);
 }
 
-/* ---- CLUSTER IMPORTSLOTS id <EFFECTS units | SYNC version> */
+/* ---- CLUSTER IMPORTSLOTS id <EFFECTS units | SYNC version | ROOM bytes> */
+
+/* Returns true if this node can take so many bytes and still stay clear of maxmemory. A node that
+ * offloads values makes room by itself. Otherwise it replies with the error. */
+static bool has_room(struct call *c, uint64_t bytes)
+{
+    uint64_t limit = atomic_load(&node.shared.maxmemory), used = mem_limited_bytes();
+    uint64_t room = limit - limit / MARGIN_SHARE > used ? limit - limit / MARGIN_SHARE - used : 0;
+    if (limit == 0 || bytes <= room || db_tier(call_conn(c)->worker->shard.ks) != NULL) return true;
+    reply_errorf(c->reply,
+                 "OOM The slots need %.1f MB more, and %.1f MB are free below maxmemory. Move "
+                 "fewer slots, or raise maxmemory",
+                 (double)bytes / (1 << 20), (double)room / (1 << 20));
+    return false;
+}
 
 struct delivery {
     struct topo_id id;
@@ -175,13 +191,17 @@ static void delivered(struct call *c, void *arg, const struct bytes *errors, uin
 void migration__run_import(struct call *c)
 {
     struct delivery d = {.sync = bytes_is(c->argv[3], "sync"), .records.tag = MEM_CLUSTER};
-    uint64_t version = 0;
+    bool asks = bytes_is(c->argv[3], "room");
+    uint64_t number = 0;
     if (!topo_id_parse(c->argv[2], &d.id) ||
-        !(d.sync ? num_parse_u64(c->argv[4], &version) : bytes_is(c->argv[3], "effects"))) {
+        !(d.sync || asks ? num_parse_u64(c->argv[4], &number) : bytes_is(c->argv[3], "effects"))) {
         reply_error(c->reply, ERR_SYNTAX);
-    } else if (!migration__ready(version) || (d.sync && cluster_definitions.pending)) {
+    } else if (asks) {
+        if (has_room(c, number)) reply_ok(c->reply);
+    } else if (!migration__ready(number) ||
+               (d.sync && (cluster_definitions.pending || !flow_may_write(call_conn(c)->worker)))) {
         reply_error(c->reply, "TRYAGAIN This node is not ready for that step of the migration");
-    } else {
+    } else if (d.sync || has_room(c, c->argv[4].len)) {
         if (!d.sync) buf_add_bytes(&d.records, c->argv[4]);
         worker_everywhere(c, deliver, delivered,
                           memcpy(mem_alloc(MEM_CLUSTER, sizeof d), &d, sizeof d));

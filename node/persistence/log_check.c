@@ -10,6 +10,7 @@
 #include "node/config/config.h"
 #include "node/node.h"
 #include "node/persistence/checkpoint.h"
+#include "node/persistence/disk.h"
 #include "shard/base/log.h"
 
 /* Changes to the data directory and returns true if it has a WAL. Unlike startup it creates
@@ -32,6 +33,7 @@ static enum log_check_exit fail(enum rc rc, const struct buf *why)
 static enum log_check_exit repair(struct io *io)
 {
     struct journal_opts opts = node_journal_opts(true);
+    opts.by_tool = true;
     struct journal_set *set = NULL;
     struct buf why;
     buf_init(&why, MEM_NODE);
@@ -87,6 +89,7 @@ struct journal_opts node_journal_opts(bool repair)
                                  .logs = node.shards,
                                  .fsync = config.appendfsync,
                                  .segment_bytes = SEGMENT_BYTES,
+                                 .fit_segment = disk_fit_segment,
                                  .repair = repair,
                                  .keep_s = checkpoint_opts.retention_s,
                                  .clock = &clock_real};

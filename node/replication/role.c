@@ -6,6 +6,7 @@
 #include "engines/search/settings.h"
 #include "engines/temporal/temporal.h"
 #include "node/dispatch/dispatch.h"
+#include "node/persistence/disk.h"
 #include "node/replication/options.h"
 #include "node/replication/part.h"
 #include "node/replication/psync/follow.h"
@@ -42,7 +43,7 @@ void role_set_replica(bool replica)
 /* ---- Refusing commands because of the node's role. */
 
 struct needs {
-    bool writes, fresh_data, loaded_data;
+    bool writes, grows, fresh_data, loaded_data;
 };
 
 static void add_needs(struct conn *c, const struct request *rq, void *ctx)
@@ -50,6 +51,7 @@ static void add_needs(struct conn *c, const struct request *rq, void *ctx)
     struct needs *n = ctx;
     (void)c;
     n->writes |= (rq->spec->flags & CMD_WRITE) != 0;
+    n->grows |= (rq->spec->flags & CMD_WRITE) && (rq->spec->flags & CMD_DENYOOM);
     n->fresh_data |= !(rq->spec->flags & CMD_STALE);
     /* REPLICAOF is allowed during a full sync, so that the sync can be cancelled. */
     if (rq->spec->run_conn != follow_run_replicaof || node_loading())
@@ -70,6 +72,7 @@ static const char *refusal(struct needs n)
     } else if (n.writes && (limits & ROLE_FEW_REPLICAS) && !(limits & ROLE_STARTING)) {
         return "NOREPLICAS Not enough good replicas to write.";
     }
+    if (n.grows && (limits & ROLE_DISK_LOW) && !(limits & ROLE_STARTING)) return ERR_DISK_LOW;
     if (n.loaded_data && (limits & (ROLE_STARTING | ROLE_LOADING)))
         return "LOADING Redis is loading the dataset in memory";
     return NULL;
@@ -90,8 +93,11 @@ bool role_admits(struct conn *c, struct request *rq)
 const char *role_refuses_call(struct worker *w, const struct request *rq, bool wrote)
 {
     (void)w;
-    return wrote ? NULL
-                 : role_script_refusal(rq->spec->flags & CMD_WRITE, !(rq->spec->flags & CMD_STALE));
+    if (wrote || !role_is_limited()) return NULL;
+    bool writes = (rq->spec->flags & CMD_WRITE) != 0;
+    return refusal((struct needs){.writes = writes,
+                                  .grows = writes && (rq->spec->flags & CMD_DENYOOM),
+                                  .fresh_data = !(rq->spec->flags & CMD_STALE)});
 }
 
 const char *role_script_refusal(bool writes, bool fresh_data)

@@ -55,6 +55,21 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
 
 /* ---- Admitting and rewriting the requests of a bound connection */
 
+bool (*workspace_is_defined)(struct bytes scope);
+
+/* A node that takes a new copy, or a new role, lacks the cluster's workspaces for a moment. */
+static bool is_on_its_way(struct bytes scope)
+{
+    return workspace_is_defined != NULL && workspace_is_defined(scope);
+}
+
+static const char *why_missing(struct bytes scope)
+{
+    if (node_loading() || (node.role_limits & ROLE_LOADING))
+        return "LOADING Redis is loading the dataset in memory";
+    return is_on_its_way(scope) ? "TRYAGAIN This node is still receiving the workspace" : GONE;
+}
+
 static const char *confine(struct request *rq, struct bytes scope, struct arena *arena)
 {
     if (!workspace_allows(rq->spec))
@@ -110,7 +125,7 @@ static const char *rewrite(struct conn *c, struct request *rq)
     struct workspace *ws = workspace_active(&w->shard, scope);
     if (ws == NULL) {
         if ((rq->spec->flags & CMD_NO_AUTH) && workspace_allows(rq->spec)) return NULL;
-        return node_loading() ? "LOADING Redis is loading the dataset in memory" : GONE;
+        return why_missing(scope);
     }
     if (unlikely(ws->totals->flushing) && workspace__binding(c)->flush != c->commands) {
         workspace__wait_for_flush(c);
@@ -139,7 +154,7 @@ static enum admission admit(struct conn *c, struct request *rq)
 static const char *confine_call(struct shard *s, struct bytes scope, struct request *rq)
 {
     const struct workspace *ws = workspace_active(s, scope);
-    const char *error = ws == NULL ? GONE : confine(rq, scope, &s->scratch);
+    const char *error = ws == NULL ? why_missing(scope) : confine(rq, scope, &s->scratch);
     if (error == NULL) rq->spec = workspace__spec(ws, rq->spec);
     return error;
 }
@@ -182,7 +197,7 @@ static void close_if_orphaned(struct conn *c, void *shard)
     if (workspace_is_bound(c) &&
         ((c->waits & WAIT_BLOCKED) || conn_traits(c).blocks_elsewhere ||
          conn_traits(c).subscriber) &&
-        workspace_active(shard, workspace_scope(c)) == NULL)
+        workspace_active(shard, workspace_scope(c)) == NULL && !is_on_its_way(workspace_scope(c)))
         conn_close_now(c);
 }
 

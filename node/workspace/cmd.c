@@ -23,7 +23,10 @@ static struct workspace *find(const struct shard *s, struct bytes id, bool or_pu
     if (ws != NULL && (ws->state == WORKSPACE_ACTIVE ||
                        (or_purging && ws->state == WORKSPACE_DROPPED && ws->totals->keys > 0)))
         return ws;
-    reply_error(reply, WORKSPACE_NOT_FOUND);
+    bool is_on_its_way =
+        ws == NULL && workspace_is_defined != NULL && workspace_is_defined(scope_bytes(&scope));
+    reply_error(reply, is_on_its_way ? "TRYAGAIN This node is still receiving the workspace"
+                                     : WORKSPACE_NOT_FOUND);
     return NULL;
 }
 

@@ -22,4 +22,8 @@ bool workspace_allows(const struct cmd_spec *spec);
 /* This many fields at the end of WS INFO are summed over a cluster. */
 #define WORKSPACE_INFO_SUMS 3
 
+/* Returns true if the cluster has this workspace, whether or not this node has. node/catalog sets
+ * it, and any worker may call it. */
+extern bool (*workspace_is_defined)(struct bytes scope);
+
 #endif

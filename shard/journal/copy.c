@@ -356,11 +356,24 @@ static bool is_same(struct copying *k, const struct file *f, const char *path)
     return same;
 }
 
+/* Returns true if neither the source nor a recovery of the copy will change the file again. A
+ * recovery cuts a log at a torn frame, which may begin one file before the last that has data. */
+static bool is_finished(struct copying *k, const struct file *f, size_t i)
+{
+    if (journal__find_log(&k->m, &f->name)->end != JOURNAL_LSN_OPEN) return true;
+    const struct file *later = i + 2 < files_count(k) ? file_at(k, i + 2) : NULL;
+    return later != NULL && same_log(f, later) &&
+           journal__pread(k->io, later->fd, k->piece, BLOCK_BYTES, BLOCK_BYTES) ==
+               (int64_t)BLOCK_BYTES &&
+           !is_blank(k->piece, BLOCK_BYTES);
+}
+
 static bool share(struct copying *k, const struct file *f, size_t i)
 {
     char from[JOURNAL_PATH_MAX], to[JOURNAL_PATH_MAX];
-    if (k->c->previous == NULL || !is_final(k, f, i)) return false;
-    journal__file_path(from, k->previous, f->name);
+    if (k->c->links ? !is_finished(k, f, i) : k->c->previous == NULL || !is_final(k, f, i))
+        return false;
+    journal__file_path(from, k->c->links ? k->source : k->previous, f->name);
     journal__file_path(to, k->target, f->name);
     if (!is_same(k, f, from) || link(from, to) != 0) return false;
     k->out.shared_bytes += f->bytes;
@@ -439,7 +452,7 @@ static enum rc run(struct copying *k, const struct journal_opts *opts)
     if (rc == RC_OK) rc = make_target(k);
     if (rc == RC_OK) rc = copy_files(k, false);
     if (rc == RC_OK) rc = write_manifests(k);
-    if (rc != RC_OK) return rc;
+    if (rc != RC_OK || k->c->links) return rc;
     size_t said = k->why->len;
     rc = settle(k, opts);
     for (uint32_t i = 0; i < TRIES_MAX && rc == RC_CORRUPT; i++) {

@@ -22,6 +22,9 @@ struct journal_copy {
     const char *previous;
     /* Records logged after this time are left out. INT64_MAX copies everything. */
     int64_t until_us;
+    /* Hard-links the source's own finished files and verifies nothing, which takes next to no time
+     * or space. The copy is the WAL as a kill would leave it; `until_us` must be INT64_MAX. */
+    bool links;
     /* Optional progress callback, in bytes copied. */
     void (*watch)(void *ctx, uint64_t done, uint64_t total);
     void *watch_ctx;

@@ -28,8 +28,13 @@ struct journal_opts {
     uint32_t logs;   /* Number of shards in this run. */
     enum journal_fsync fsync;
     uint32_t segment_bytes;
+    /* Optional. Called on a log's thread before it prepares a segment of `bytes`, and returns the
+     * size to use: that one, or one that is smaller by a power of two. */
+    uint32_t (*fit_segment)(uint32_t bytes, bool of_checkpoint);
     /* Cut the WAL at damage instead of failing. journal_set_start() makes the cut final. */
     bool repair;
+    /* A tool opens the WAL, so the sign of a repair is left for the node's next start. */
+    bool by_tool;
     /* Open only for reading, without the directory lock, which this process may hold already. */
     bool beside;
     const struct clock *clock;
@@ -110,6 +115,8 @@ uint64_t journal_set_bytes(const struct journal_set *set);
 /* Returns the largest txid in the WAL, or 0. New txids must be larger: after a clean restart the
  * same generation continues, and txids must be unique within a generation. */
 uint64_t journal_set_txid(const struct journal_set *set);
+/* Returns true if a repair has cut the WAL since a node last ran on it. */
+bool journal_set_was_cut(const struct journal_set *set);
 /* Discards everything that was found in the directory; journal_set_start() then deletes the
  * files. Call it before replay. */
 void journal_set_forget(struct journal_set *set);

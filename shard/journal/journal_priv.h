@@ -68,6 +68,7 @@ struct journal_set {
     bool fresh;           /* No manifest existed at startup. */
     bool started;         /* journal_set_start() has finished, so logs may be opened. */
     bool given_up;        /* Repair cut the WAL: unneeded files are renamed, not deleted. */
+    bool was_cut;         /* See journal_set_was_cut(). */
     uint32_t newest;      /* The highest generation number ever used in this directory. */
     int64_t hlc_us;       /* The latest timestamp in any frame. */
     uint64_t txid;        /* The highest txid in any record. */

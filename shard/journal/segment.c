@@ -140,6 +140,7 @@ void journal__prepare(struct journal *j)
     uint64_t lsn = journal__prepared_end(j);
     bool direct = j->fsync == JOURNAL_ALWAYS && !j->direct_refused;
     uint32_t bytes = file_bytes(j, lsn, direct);
+    if (j->set->opts.fit_segment != NULL) bytes = j->set->opts.fit_segment(bytes, j->background);
     *s = (struct journal__segment){
         .fd = -1,
         .direct = direct,

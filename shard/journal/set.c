@@ -287,10 +287,31 @@ static enum rc next_generation(struct journal_set *set, struct buf *why)
                        : rc;
 }
 
+/* Passes the sign of a repair from the tool that made it to the node, in the file REPAIRED. */
+static void note_repair(struct journal_set *set)
+{
+    char path[JOURNAL_PATH_MAX];
+    struct io *io = set->io;
+    journal__path(path, set->dir, "REPAIRED");
+    set->was_cut = set->given_up;
+    if (!set->opts.by_tool) set->was_cut |= io->ops->file_unlink(io, path) == 0;
+    int fd = set->opts.by_tool && set->given_up
+                 ? io->ops->file_open(io, path, O_WRONLY | O_CREAT, 0644)
+                 : -1;
+    if (fd >= 0) (void)io->ops->file_close(io, fd);
+}
+
+bool journal_set_was_cut(const struct journal_set *set)
+{
+    assert(set->started);
+    return set->was_cut;
+}
+
 enum rc journal_set_start(struct journal_set *set, struct buf *why)
 {
     assert(!set->started);
     bool go_on = may_continue(set);
+    note_repair(set);
     enum rc rc = journal__files_unnamed(set, why);
     if (rc == RC_OK && !go_on) rc = next_generation(set, why);
     if (rc == RC_OK && set->fresh) rc = journal__sync_dir(set->io, set->root, why);

@@ -120,6 +120,8 @@ void fields_why_not_ready(struct bytes info, struct buf *reasons)
          "log"},
         {"cluster_node_placed", "0",
          "this node does not have its role and its copy yet: see `moonctl cluster jobs`"},
+        {"cluster_raft_awaits_vote", "1",
+         "this node does not have its vote in the Raft log yet: see `moonctl raft status`"},
         {"cluster_state", "fail", "the cluster does not serve all slots: see CLUSTER NODES"},
     };
     for (size_t i = 0; i < COUNT_OF(faults); i++)

@@ -3,6 +3,7 @@
  *     sim_group                      the seeds of `make sim`, and each guard switched off
  *     sim_group --seed N             one seed, loudly
  *     sim_group --from N --count M   a campaign
+ *     sim_group … --disks 1          with damaged disks above all
  *     sim_group … --off GUARD        with a guard switched off, by its number, in its focus (it should fail then) */
 #include <inttypes.h>
 #include <stdio.h>
@@ -24,6 +25,9 @@ static const char *const rules[] = {
 
 /* The faults against which each guard protects: with them alone, far fewer seeds are needed. */
 #define F(name) (1u << FAULT_##name)
+#define DISK_FAULTS                                                                                \
+    (F(SNAPSHOT_OF_DISK) | F(DAMAGE) | F(DAMAGE_WHILE_ALL_DOWN) | F(KILL) | F(HANDOVER) |          \
+     F(PAUSE_SHARD))
 // clang-format off
 static const struct world_focus focus_of[GUARDS] = {
     [GROUP_GUARD_LEASE]              = {F(ISOLATE), TOPO_ASYNC, 2, 1},
@@ -36,6 +40,8 @@ static const struct world_focus focus_of[GUARDS] = {
     [GROUP_GUARD_INTACT]             = {F(KILL) | F(SLOW), TOPO_SYNC_FSYNC, 2, 2},
     [GROUP_GUARD_IN_SYNC_ONLY]       = {F(CUT), TOPO_SYNC, 2, 1},
     [GROUP_GUARD_RESTART_WAITS]      = {F(POWER_LOSS_OF_ALL), TOPO_SYNC, 2, 1},
+    [GROUP_GUARD_FSYNC_WAITS]        = {F(SNAPSHOT_OF_DISK) | F(DAMAGE_WHILE_ALL_DOWN), TOPO_SYNC_FSYNC, 2, 2},
+    [GROUP_GUARD_LINEAGE]            = {F(DAMAGE_WHILE_ALL_DOWN), TOPO_SYNC, 3, 2},
     [GROUP_GUARD_SHRINK_FIRST]       = {F(ISOLATE), TOPO_SYNC, 2, 1},
     [GROUP_GUARD_CATCH_UP]           = {F(HANDOVER) | F(CUT_STREAM), TOPO_ASYNC, 2, 1},
     [GROUP_GUARD_JOINER_STAYS]       = {F(ISOLATE), TOPO_SYNC, 2, 1},
@@ -46,10 +52,10 @@ static const struct world_focus focus_of[GUARDS] = {
 // clang-format on
 /* Where the search begins. It only saves time: after a change, put here what is printed. */
 static const uint64_t first_seed[GUARDS] = {
-    [GROUP_GUARD_LEASE_FROM_SENDING] = 10, [GROUP_GUARD_LOG_LEASE] = 178,
-    [GROUP_GUARD_CLOCK_MARGIN] = 16,       [GROUP_GUARD_FENCE] = 287,
-    [GROUP_GUARD_ELIGIBLE_WAITS] = 226,    [GROUP_GUARD_INTACT] = 236,
-    [GROUP_GUARD_RESTART_WAITS] = 117,
+    [GROUP_GUARD_LEASE_FROM_SENDING] = 11, [GROUP_GUARD_LOG_LEASE] = 263,
+    [GROUP_GUARD_CLOCK_MARGIN] = 27,       [GROUP_GUARD_FENCE] = 425,
+    [GROUP_GUARD_ELIGIBLE_WAITS] = 263,    [GROUP_GUARD_FSYNC_WAITS] = 52,
+    [GROUP_GUARD_RESTART_WAITS] = 164,
 };
 
 static uint32_t passed, failed;
@@ -95,16 +101,19 @@ static bool run_seeds(uint64_t first, uint64_t count, struct world_focus focus)
         tally(violation == NULL);
     }
     printf("%" PRIu64 " replies judged, %" PRIu64 " faults; %" PRIu64 " shrinks, %" PRIu64
-           " grows; %" PRIu64 " failovers, %" PRIu64 " handovers, %" PRIu64 " recoveries (%" PRIu64
-           " lost writes in mode sync, after a power loss)\n",
+           " grows; %" PRIu64 " failovers, %" PRIu64 " handovers, %" PRIu64 " recoveries\n",
            c.replies, c.faults, c.shrinks, c.grows, c.promotions[TOPO_FAILOVER],
-           c.promotions[TOPO_PLANNED], c.promotions[TOPO_RECOVER], c.beyond_promise);
+           c.promotions[TOPO_PLANNED], c.promotions[TOPO_RECOVER]);
+    printf("%" PRIu64 " damaged disks, %" PRIu64 " takeovers, %" PRIu64
+           " copies set aside; %" PRIu64 " recoveries lost writes in a sync mode, %" PRIu64
+           " of them beside an intact copy that had parted\n",
+           c.damages, c.consents, c.asides, c.lossy, c.parted);
     printf("%" PRIu64 " reads on replicas; %" PRIu64 " partial resyncs, %" PRIu64
            " repairs, %" PRIu64 " full syncs\n",
            c.replica_reads, c.resyncs[FLOW_CONTINUE], c.resyncs[FLOW_REPAIR], c.resyncs[FLOW_FULL]);
     return c.replica_reads > 0 && c.resyncs[FLOW_CONTINUE] > 0 && c.resyncs[FLOW_REPAIR] > 0 &&
            c.shrinks > 0 && c.promotions[TOPO_FAILOVER] > 0 && c.promotions[TOPO_PLANNED] > 0 &&
-           c.promotions[TOPO_RECOVER] > 0;
+           c.promotions[TOPO_RECOVER] > 0 && c.damages > 0 && c.asides > 0;
 }
 
 /* All restart, and a shard of the member with most data is late. */
@@ -123,6 +132,8 @@ int main(int argc, char **argv)
             first = value;
         } else if (strcmp(argv[i], "--count") == 0) {
             count = value;
+        } else if (strcmp(argv[i], "--disks") == 0) {
+            focus.faults = value != 0 ? DISK_FAULTS : 0;
         } else if (strcmp(argv[i], "--off") == 0 && value < GUARDS) {
             switch_off((uint32_t)value);
             focus = focus_of[value];

@@ -23,11 +23,11 @@ def upgrade(node, *words, **more):
 
 def test_a_new_cluster_is_at_the_newest_level():
     with start_cluster(primaries=2) as cluster:
-        assert [node.info()["feature_level"] for node in cluster.nodes] == ["2", "2"]
+        assert [node.info()["feature_level"] for node in cluster.nodes] == ["3", "3"]
         for action in ("status", "finish"):
             status = json.loads(upgrade(cluster.nodes[1], action, "-o", "json").stdout)
-            assert (status["state"], status["level"]) == ("finished", 2)
-            assert {(node["id"], node["level"]) for node in status["nodes"]} == {(node.id, 2) for node in cluster.nodes}
+            assert (status["state"], status["level"]) == ("finished", 3)
+            assert {(node["id"], node["level"]) for node in status["nodes"]} == {(node.id, 3) for node in cluster.nodes}
 
 
 class Load(threading.Thread):
@@ -137,7 +137,7 @@ def test_a_released_cluster_is_upgraded_under_load_goes_back_and_finishes():
         assert refused.returncode == 5 and "library" in refused.stderr and "contested" in refused.stderr
         assert node.info()["feature_level"] == "1"
         finished = json.loads(upgrade(node, "finish", "--yes", "--force", "-o", "json").stdout)
-        assert finished["level"] == 2 and {entry["name"] for entry in finished["set_aside"]} == {"contested"}
+        assert finished["level"] == 3 and {entry["name"] for entry in finished["set_aside"]} == {"contested"}
         merged = all_agree(cluster.nodes)
         assert (len(merged["libraries"]), len(merged["users"]), len(merged["words"][0]), merged["workspaces"][0][0]) == (4, 2, 18, workspace)
         assert moonctl(node, "slots", "move", "0-99", "--to", spare.id, "--yes").returncode == 0
@@ -147,7 +147,7 @@ def test_a_released_cluster_is_upgraded_under_load_goes_back_and_finishes():
             assert any(each.connection.pipeline([("EXISTS", key)]) == [1] for each in cluster.nodes), key
         assert ask(groups[1], "FT.SEARCH", "idx", "hello", "LIMIT", 0, 0)[0] >= len(written)
         last.stop()
-        with pytest.raises(StartFailed, match="feature level 2"):
+        with pytest.raises(StartFailed, match="feature level 3"):
             last.start(binary=old)
 
 

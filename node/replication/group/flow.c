@@ -195,6 +195,9 @@ static void take_orders(struct worker *w)
     drop_copy_after_reset(w, &next_orders);
     const struct group_orders before = flows.orders, *o = &flows.orders;
     bool led = flows.leads;
+    if (!topo_id_equal(before.group, next_orders.group) && !topo_id_is_none(before.group) &&
+        topo_id_equal(before.group, flows.lineage.group))
+        flow__lineage_release(true);
     flows.orders = next_orders;
     flow__primary_obey(&before);
     assert(!flows.leads || o->role != GROUP_REPLICA);

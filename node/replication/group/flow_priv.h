@@ -25,6 +25,8 @@ struct flow_node {
     struct group_orders orders;
     /* The stream that this node's data follows or produces, or 0. */
     uint64_t stream, history;
+    /* The lineage of the data. While there is a stream, flow__lineage() adds the offsets. */
+    struct lineage lineage;
     uint32_t count; /* Number of flows in the stream: one per shard of the primary. */
     /* For each flow, a bit mask of the local shards that hold its slots. */
     uint64_t readers[SHARDS_MAX];
@@ -122,14 +124,38 @@ static inline void flow__note(struct flow_worker *fw, uint32_t flow, const struc
 /* Returns the offset that all shards reading the flow have applied. */
 uint64_t flow__applied(uint32_t flow);
 uint64_t flow__offset(void); /* Returns the sum of the applied offsets of all flows. */
+void flow__lineage(struct lineage *out);
 void flow__changes(struct flow_changes *out);
 /* Sets the data's position to `at`, or to none if `at` is NULL, and logs it. Call it in a pause. */
 void flow__place(const struct flow_position *at, bool loading);
 void flow__log_positions(void); /* Logs the position on every shard. Call it in a pause. */
 void flow__log_position(struct flow_worker *fw);
+/* Returns how many offsets a position marker in log `log` of `logs` has. */
+uint32_t flow__marker_offsets(uint32_t count, uint32_t log, uint32_t logs);
 void flow__on_replay(struct shard *s, const struct journal_record *u);
 /* Adopts the position found during replay. It is called once, in a pause. */
 void flow__recover(void);
+
+/* A position marker, stored as the argument of an OP_TX record that changes no data. It holds
+ * only the offsets of the flows that the shard reads. The lineage may follow them. */
+struct flow_marker {
+    uint64_t stream, history;
+    uint32_t flows, loading;
+    uint64_t offset[SHARDS_MAX];
+};
+
+/* ---- Finding the lineage in the WAL, and guarding the data that it describes (lineage.c). */
+/* Notes a marker during replay, on the shard's thread. */
+void flow__lineage_replay(uint32_t shard, const struct journal_record *u);
+/* Combines what all shards have found into flows.lineage. Call it once, in a pause. */
+void flow__lineage_recover(void);
+/* Makes the lineage that of the orders in effect, for data that enters `stream`. */
+void flow__lineage_enter(uint64_t stream);
+/* Returns NULL if this replica may take its primary's copy, because that loses nothing or the
+ * files have been set aside. Otherwise returns why it must ask again. Call it on worker 0. */
+const char *flow__lineage_guard(const struct flow_changes *own, const struct flow_offer *offer);
+/* Notes that the data has been given up on purpose, or replaced. Call it in a pause. */
+void flow__lineage_release(bool released);
 
 /* ---- Tracking which offsets are on this node's disk (fsync.c). */
 /* Advances the sync state. Returns true if fw->durable advanced. */

@@ -6,14 +6,6 @@
  * no known offset, so their slots are repaired. */
 #include "node/replication/group/flow_priv.h"
 
-/* A position marker, stored as the argument of an OP_TX record that changes no data. It holds
- * only the offsets of the flows that the shard reads. */
-struct marker {
-    uint64_t stream, history;
-    uint32_t flows, loading;
-    uint64_t offset[SHARDS_MAX];
-};
-
 uint64_t flow__applied(uint32_t flow)
 {
     assert(flow < flows.count && flows.readers[flow] != 0);
@@ -31,6 +23,17 @@ uint64_t flow__offset(void)
     for (uint32_t i = 0; i < flows.count && !flows.loading; i++)
         sum += flow__applied(i);
     return sum;
+}
+
+void flow__lineage(struct lineage *out)
+{
+    *out = flows.lineage;
+    if (flows.stream == 0) return;
+    out->history = flows.history;
+    out->stream = flows.stream;
+    out->flows = flows.count;
+    for (uint32_t i = 0; i < flows.count; i++)
+        out->offset[i] = flow__applied(i);
 }
 
 void flow__changes(struct flow_changes *out)
@@ -65,11 +68,25 @@ static void set_stream(uint64_t stream, uint64_t history, uint32_t count)
         flows.readers[i] = flow_layout_of(i, count, node.shards).readers;
 }
 
+/* Returns true if this node is a primary whose lineage does not say so yet. */
+static bool is_new_term(void)
+{
+    const struct group_orders *o = &flows.orders;
+    return o->role == GROUP_PRIMARY &&
+           (flows.lineage.history != o->history || !topo_id_equal(flows.lineage.group, o->group));
+}
+
 void flow__place(const struct flow_position *at, bool loading)
 {
     assert(workers_are_paused() && flows.started && !flows.leads);
     static const struct flow_position nowhere;
-    if (at == NULL && flows.stream == 0 && flows.loading == loading) return;
+    if (at == NULL && flows.stream == 0 && flows.loading == loading && !is_new_term()) return;
+    if (at != NULL || flows.orders.role == GROUP_PRIMARY) {
+        flow__lineage_enter(at != NULL ? at->stream : 0);
+    } else { /* The data has diverged. It keeps its origin, but no longer reaches anywhere. */
+        flows.lineage.stream = flows.lineage.flows = flows.lineage.epoch = 0;
+        flows.lineage.history = flows.history;
+    }
     if (at == NULL) at = &nowhere;
     bool other_stream = at->stream != flows.stream;
     if (other_stream) memset(flows.slot_offset, 0, sizeof flows.slot_offset);
@@ -90,33 +107,60 @@ void flow__place(const struct flow_position *at, bool loading)
 
 /* ---- writing markers to the WAL */
 
-static void append_marker(const struct flow_worker *fw, struct journal *log)
+uint32_t flow__marker_offsets(uint32_t count, uint32_t log, uint32_t logs)
+{
+    uint32_t offsets = 0;
+    for (uint32_t i = 0; i < count; i++)
+        offsets += (flow_layout_of(i, count, logs).readers >> log & 1) != 0;
+    return offsets;
+}
+
+/* Appends a marker. A marker without a stream always states the lineage, because a later one
+ * without it would be taken for that of an older program. */
+static void append_marker(const struct flow_worker *fw, struct journal *log, bool with_lineage)
 {
     assert_slow(!flows.unplaced || !flows.leads);
-    struct marker m; /* Not zeroed, because most of the offsets are never written. */
+    struct { /* Not zeroed, because most of it is never written. */
+        struct flow_marker m;
+        uint8_t room_for_lineage[sizeof(struct lineage)];
+    } out;
+    struct flow_marker *m = &out.m;
     uint32_t count = 0;
-    m.stream = flows.unplaced ? 0 : flows.stream;
-    m.history = flows.history;
-    m.flows = flows.unplaced ? 0 : flows.count;
-    m.loading = flows.loading;
-    for (uint32_t i = 0; i < m.flows; i++)
-        if (flow__reads(fw, i)) m.offset[count++] = fw->applied[i];
-    struct bytes arg = bytes_view(&m, offsetof(struct marker, offset) + count * sizeof *m.offset);
+    m->stream = flows.unplaced ? 0 : flows.stream;
+    m->history = flows.history;
+    m->flows = flows.unplaced ? 0 : flows.count;
+    m->loading = flows.loading;
+    for (uint32_t i = 0; i < m->flows; i++)
+        if (flow__reads(fw, i)) m->offset[count++] = fw->applied[i];
+    struct bytes arg =
+        bytes_view(&out, offsetof(struct flow_marker, offset) + count * sizeof *m->offset);
+    if (unlikely(with_lineage || m->stream == 0)) {
+        struct lineage lineage;
+        flow__lineage(&lineage);
+        memcpy((uint8_t *)&out + arg.len, &lineage, lineage_bytes(&lineage).len);
+        arg.len += lineage_bytes(&lineage).len;
+    }
     journal_append(log, &(struct journal_head){.opcode = OP_TX, .slot = JOURNAL_SLOT_ALL}, &arg, 1);
+}
+
+static void log_position(struct flow_worker *fw, bool with_lineage)
+{
+    assert_slow(worker_is_held(fw->worker));
+    struct journal *log = fw->worker->shard.journal;
+    fw->moved = false;
+    if (log != NULL) append_marker(fw, log, with_lineage);
 }
 
 void flow__log_position(struct flow_worker *fw)
 {
-    assert_slow(worker_is_held(fw->worker));
-    fw->moved = false;
-    if (fw->worker->shard.journal != NULL) append_marker(fw, fw->worker->shard.journal);
+    log_position(fw, false);
 }
 
 void flow__log_positions(void)
 {
     assert(workers_are_paused());
     for (uint32_t shard = 0; shard < node.shards; shard++)
-        flow__log_position(flow__worker(shard));
+        log_position(flow__worker(shard), true);
 }
 
 /* Writes two markers. The one in the checkpoint says whether it is a consistent copy. The one in
@@ -124,8 +168,8 @@ void flow__log_positions(void)
 void flow_restate(struct worker *w, struct journal *checkpoint)
 {
     assert(workers_are_paused());
-    if (flows.stream == 0 && !flows.loading) return;
-    append_marker(flow__worker(w->index), checkpoint);
+    if (!flows.started) return;
+    append_marker(flow__worker(w->index), checkpoint, true);
     flow__log_position(flow__worker(w->index));
 }
 
@@ -133,16 +177,16 @@ void flow_restate(struct worker *w, struct journal *checkpoint)
 
 bool flow_marks_copying(const struct journal_record *u)
 {
-    struct marker m;
+    struct flow_marker m;
     if (u->engine != 0 || u->opcode != OP_TX || u->argc != 1 ||
-        u->args[0].len < offsetof(struct marker, offset))
+        u->args[0].len < offsetof(struct flow_marker, offset))
         return false;
-    memcpy(&m, u->args[0].data, offsetof(struct marker, offset));
+    memcpy(&m, u->args[0].data, offsetof(struct flow_marker, offset));
     return m.loading != 0;
 }
 
 static struct replay { /* The replay state of one shard. */
-    struct marker last;
+    struct flow_marker last;
     uint64_t reads;   /* Bit mask of the last marker's flows that this shard reads. */
     uint64_t loading; /* Bit mask of the logs whose last marker has `loading` set. */
     uint16_t logs;
@@ -150,7 +194,7 @@ static struct replay { /* The replay state of one shard. */
     bool wide;        /* A change not confined to one slot was seen since the last marker. */
 } replays[SHARDS_MAX];
 
-static void enter_stream(struct replay *r, struct flow_worker *fw, const struct marker *m)
+static void enter_stream(struct replay *r, struct flow_worker *fw, const struct flow_marker *m)
 {
     assert(m->flows > 0 && m->flows <= SHARDS_MAX);
     uint32_t shard = fw->worker->index;
@@ -168,7 +212,7 @@ static void enter_stream(struct replay *r, struct flow_worker *fw, const struct 
 
 static void read_marker(struct replay *r, struct flow_worker *fw, const struct journal_record *u)
 {
-    struct marker m = {.stream = 0};
+    struct flow_marker m = {.stream = 0};
     memcpy(&m, u->args[0].data, u->args[0].len < sizeof m ? u->args[0].len : sizeof m);
     if (u->logs != r->logs) r->loading = 0;
     r->logs = u->logs;
@@ -200,6 +244,7 @@ void flow__on_replay(struct shard *s, const struct journal_record *u)
     struct replay *r = &replays[s->index];
     if (u->engine == 0 && u->opcode == OP_TX && u->argc == 1) {
         read_marker(r, flow__worker(s->index), u);
+        flow__lineage_replay(s->index, u);
     } else if (u->txid != 0 || flow__is_wide(u->engine, u->opcode, u->slot)) {
         r->wide = true;
     } else if (r->last.stream != 0 && flows.slot_offset[u->slot] != FLOW_UNKNOWN) {
@@ -211,7 +256,7 @@ void flow__on_replay(struct shard *s, const struct journal_record *u)
 void flow__recover(void)
 {
     assert(workers_are_paused() && !flows.started && flows.stream == 0);
-    const struct marker *first = &replays[0].last;
+    const struct flow_marker *first = &replays[0].last;
     bool agree = first->stream != 0, unplaced = false;
     for (uint32_t shard = 0; shard < node.shards; shard++) {
         struct replay *r = &replays[shard];
@@ -224,5 +269,8 @@ void flow__recover(void)
     }
     if (agree) set_stream(first->stream, first->history, first->flows);
     flows.unplaced = agree && unplaced;
+    flow__lineage_recover();
     flows.started = true;
+    /* The sign of a repair lasts for one start only, so the WAL itself must keep it. */
+    if ((flows.lineage.flags & LINEAGE_CUT) != 0) flow__log_positions();
 }

@@ -181,18 +181,21 @@ void flow__replica_accept(struct flow_worker *fw, struct flow_link *link, uint32
     enter(REPLICA_GREETS);
 }
 
-static void on_offer(struct flow_inlet *in, const struct flow_offer *offer)
+/* The message handlers below return NULL, or the reason to end the session. */
+static const char *on_offer(struct flow_inlet *in, const struct flow_offer *offer)
 {
     assert(in == &flow_replica.inlets[0]);
     struct flow_changes mine;
     struct flow_have have;
     flow__changes(&mine);
+    const char *why = flow__lineage_guard(&mine, offer);
+    if (why != NULL) return why;
     flow_plan_have(&mine, offer, &have);
     flow_link_put(in->link, FLOW_HAVE, &have, sizeof have);
     enter(REPLICA_ASKS);
+    return NULL;
 }
 
-/* The message handlers below return NULL, or the reason to end the session. */
 static const char *on_data(struct flow_inlet *in, const struct flow_message *m)
 {
     assert(in == &flow_replica.inlets[in->layout.flow] && in->layout.flow < flows.count);
@@ -217,7 +220,7 @@ static const char *on_message(struct flow_inlet *in, const struct flow_message *
     } else if (m->type == FLOW_FSYNC && stage == REPLICA_STREAMS) {
         flow__want_fsync(in->layout.flow, m->number);
     } else if (m->type == FLOW_OFFER && stage == REPLICA_GREETS) {
-        on_offer(in, &m->offer);
+        return on_offer(in, &m->offer);
     } else if (m->type == FLOW_PLAN && stage == REPLICA_ASKS) {
         flow_replica.plan = m->plan;
         session.read_pauses = 0;

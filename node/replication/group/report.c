@@ -64,8 +64,10 @@ static void report_started(struct group_report *out)
     out->intact = !flows.loading;
     out->persistent = stat_get(&node.workers[0]->shard.log_stats.is_on) != 0;
     out->disk_failed = atomic_load(&node.shared.refusing) != 0;
+    out->disk_low = (atomic_load(&node.role_limits) & ROLE_DISK_LOW) != 0;
     out->stalled = is_stalled();
-    if (out->intact) out->position = (struct group_position){flows.history, flow__offset()};
+    if (out->intact) flow__lineage(&out->lineage);
+    out->position = (struct group_position){out->lineage.history, lineage_offset(&out->lineage)};
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++) {
         struct flow_feed *feed = flow_primary.feeds[i];
         if (!feed->member) continue;

@@ -6,6 +6,7 @@
 
 #include "engines/search/loading.h"
 #include "node/config/config.h"
+#include "node/persistence/aside.h"
 #include "node/persistence/dump_record.h"
 #include "node/persistence/notes.h"
 #include "node/replication/part.h"
@@ -279,6 +280,33 @@ static enum job_result finish(struct worker *w, struct upstream *u, void *arg)
     return JOB_DONE;
 }
 
+/* ---- Keeping the files when the primary turns out to have far less. Only the link thread runs
+ * this. The size of a snapshot is known only at its end, so the files are always set aside first,
+ * and deleted again in the usual case. */
+
+static struct {
+    char name[ASIDE_NAME_BYTES]; /* Empty if no copy awaits the end of a full sync. */
+    uint64_t keys;
+} aside;
+
+static void set_aside(void)
+{
+    if (aside.name[0] != '\0' || !stat_get(&node.workers[0]->shard.log_stats.is_on)) return;
+    aside.keys = aside_count_keys();
+    /* As in Redis, a replica follows its primary even if its files cannot be kept. */
+    if (aside.keys > 0 && !aside_make(ASIDE_REPLACED, NULL, aside.name)) aside.name[0] = '\0';
+}
+
+static void settle_aside(uint64_t loaded_keys)
+{
+    if (aside.name[0] == '\0') return;
+    if (loaded_keys < (aside.keys + 1) / 2)
+        aside_announce(aside.name);
+    else
+        aside_delete(aside.name);
+    aside.name[0] = '\0';
+}
+
 /* ---- the whole load, on the link thread */
 
 bool upstream_load(struct upstream *u)
@@ -294,13 +322,16 @@ bool upstream_load(struct upstream *u)
     u->db = 0;
     atomic_store(&u->sync_bytes, 0);
     atomic_store(&u->state, ROLE_SYNC);
-    bool ok = open_payload(&r) && upstream_call(u, begin, NULL) && take_all(&r);
+    bool ok = open_payload(&r);
+    if (ok) set_aside();
+    ok = ok && upstream_call(u, begin, NULL) && take_all(&r);
     if (r.in.rc != RC_OK) (void)upstream_fail(u, "its snapshot is refused: %s", r.in.bad);
     /* This makes the shards free their batches without building them. */
     if (!ok) atomic_store(&r.load.rc, RC_CLOSED);
     for (uint32_t i = 0; i < node.shards; i++)
         if (r.batch[i] != NULL) staging_send(i, r.batch[i]);
     ok = wait_for_shards(&r, 0) && upstream_call(u, finish, &r);
+    if (ok) settle_aside(r.keys);
     if (ok) note_set(NOTE_COPIED, clock_wall_us(&clock_real));
     if (ok)
         log_notice("replication", "%llu{keys} keys loaded in %lld{ms} ms",

@@ -117,14 +117,9 @@ static size_t whole_bytes(const struct world_node *n, const size_t *ends, uint32
     return records->len;
 }
 
-void disk_crash(struct world_node *n, bool power_loss)
+/* Appends the logs up to the greatest cut before `ends`. */
+static void recover_into(const struct world_node *n, size_t *ends, struct buf *out)
 {
-    size_t ends[WORLD_SHARDS_MAX] = {0};
-    for (uint32_t i = 0; i < n->shards; i++) {
-        const struct journal *j = &n->disk.logs[i];
-        uint32_t unsynced = (uint32_t)(j->written - j->durable);
-        ends[i] = j->written - (power_loss ? world_draw(n->world, unsynced + 1) : 0);
-    }
     for (bool cut = true; cut;) {
         cut = false;
         for (uint32_t i = 0; i < n->shards; i++) {
@@ -135,9 +130,43 @@ void disk_crash(struct world_node *n, bool power_loss)
     }
     for (uint32_t i = 0; i < n->shards; i++) {
         struct recovered_log head = {(uint16_t)i, (uint16_t)n->shards, (uint32_t)ends[i]};
-        buf_add(&n->disk.recovered, &head, sizeof head);
-        buf_add(&n->disk.recovered, n->disk.logs[i].records.data, ends[i]);
+        buf_add(out, &head, sizeof head);
+        buf_add(out, n->disk.logs[i].records.data, ends[i]);
     }
+}
+
+void disk_take_snapshot(struct world_node *n)
+{
+    size_t ends[WORLD_SHARDS_MAX] = {0};
+    for (uint32_t i = 0; i < n->shards; i++)
+        ends[i] = n->disk.logs[i].written;
+    n->disk.snapshot.len = 0;
+    buf_add_bytes(&n->disk.snapshot, buf_bytes(&n->disk.recovered));
+    recover_into(n, ends, &n->disk.snapshot);
+}
+
+void disk_crash(struct world_node *n, bool power_loss, enum damage damage)
+{
+    size_t ends[WORLD_SHARDS_MAX] = {0};
+    for (uint32_t i = 0; i < n->shards; i++) {
+        const struct journal *j = &n->disk.logs[i];
+        uint32_t unsynced = (uint32_t)(j->written - j->durable);
+        ends[i] = j->written - (power_loss ? world_draw(n->world, unsynced + 1) : 0);
+    }
+    if (damage == TRUNCATED || damage == REPAIRED) {
+        size_t *end = &ends[world_draw(n->world, n->shards)];
+        *end = world_draw(n->world, (uint32_t)*end + 1);
+    }
+    /* A process that never came to run has not taken the sign. */
+    n->disk.was_cut = damage == REPAIRED || (n->disk.was_cut && n->disk.logs[0].written == 0);
+    recover_into(n, ends, &n->disk.recovered);
+    if (damage == EMPTIED || damage == ROLLED_BACK) n->disk.recovered.len = 0;
+    if (damage == ROLLED_BACK) buf_add_bytes(&n->disk.recovered, buf_bytes(&n->disk.snapshot));
+}
+
+bool journal_set_was_cut(const struct journal_set *set)
+{
+    return set->was_cut;
 }
 
 void disk_close_logs(struct journal_set *disk)

@@ -9,6 +9,9 @@
 
 struct world_node;
 
+/* TRUNCATED and REPAIRED both cut one log anywhere, but only a repair leaves a sign. */
+enum damage { UNDAMAGED, EMPTIED, TRUNCATED, REPAIRED, ROLLED_BACK, DAMAGES };
+
 struct journal {
     struct buf records;
     size_t written, syncing, durable; /* bytes of them */
@@ -17,12 +20,15 @@ struct journal {
 struct journal_set {
     struct journal logs[WORLD_SHARDS_MAX];
     struct buf recovered; /* what is left of the logs of earlier processes */
+    struct buf snapshot;  /* `recovered`, as an earlier moment would have left it */
+    bool was_cut;
 };
 
 /* Completes the sync that was asked for. False: there is none. */
 bool disk_complete_sync(struct journal *j);
 /* The node's process has ended: keeps what recovery would. */
-void disk_crash(struct world_node *n, bool power_loss);
+void disk_crash(struct world_node *n, bool power_loss, enum damage damage);
+void disk_take_snapshot(struct world_node *n);
 void disk_close_logs(struct journal_set *disk);
 
 #endif

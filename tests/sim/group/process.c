@@ -34,9 +34,9 @@ void process_start(struct world_node *n)
 }
 
 /* Disk and network first: what the process does while it is freed reaches neither. */
-void process_kill(struct world_node *n, bool power_loss)
+void process_kill(struct world_node *n, bool power_loss, enum damage damage)
 {
-    disk_crash(n, power_loss);
+    disk_crash(n, power_loss, damage);
     sockets_break(n, power_loss ? n->dead_ms : 0);
     n->process->free();
     disk_close_logs(&n->disk);

@@ -13,8 +13,8 @@ struct process {
     void (*start)(struct world_node *n); /* replays its disk */
     void (*free)(void);
     void (*run_workers)(void);
-    uint16_t (*version)(uint16_t key); /* of its copy */
-    struct group_position (*position)(void);
+    uint16_t (*version)(uint16_t key);    /* of its copy */
+    bool (*lineage)(struct lineage *out); /* false: it has half a copy */
     /* The ctl thread. `primary`: the index of that node, for the slot map. */
     void (*run_ctl)(uint32_t primary);
     void (*accept)(const struct bus_bulk *bulk);
@@ -24,6 +24,6 @@ struct process {
 };
 void process_register(const struct process *p);
 void process_start(struct world_node *n); /* with its global variables as at the program's start */
-void process_kill(struct world_node *n, bool power_loss);
+void process_kill(struct world_node *n, bool power_loss, enum damage damage);
 
 #endif

@@ -6,6 +6,7 @@
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch.h"
+#include "node/persistence/aside.h"
 #include "node/persistence/saving.h"
 #include "node/replication/group/primary.h"
 #include "node/replication/group/replica.h"
@@ -124,6 +125,26 @@ void saving_over(void)
 void role_set_replica(bool replica)
 {
     node.role_limits = replica ? ROLE_REPLICA : 0;
+}
+
+uint64_t cluster_keys(void)
+{
+    uint64_t keys = 0;
+    for (uint32_t i = 0; i < node.shards; i++)
+        keys += db_count(node.workers[i]->shard.ks, 0);
+    return keys;
+}
+
+/* It takes as long as the replica waits before it asks again. */
+bool aside_advance(struct aside_job *job, enum aside_kind kind, const struct lineage *lineage)
+{
+    (void)lineage;
+    if (job->stage == ASIDE_DONE) return true;
+    SAY(this_node->world, "node %u sets its files aside (%u)", this_node->index, kind);
+    this_node->world->counts->asides++;
+    this_node->owes_aside = false;
+    job->stage = ASIDE_DONE;
+    return false;
 }
 
 /* The simulated nodes have no search engine. */
@@ -316,6 +337,7 @@ static void start(struct world_node *n)
     this_node = n;
     step_ms = world_clock(n);
     node.shards = n->shards;
+    node.journal_set = &n->disk;
     node.shared.string_bytes_max = STRING_BYTES_MAX;
     node.shared.refuse_rc = RC_NOSPACE;
     node.track = n->shards > 1 ? journal_track_new(n->shards) : NULL;
@@ -336,10 +358,11 @@ static void while_paused(void (*work)(void))
     self = NULL;
 }
 
-static struct group_position position(void)
+static bool lineage(struct lineage *out)
 {
     if (!flows.started) while_paused(flow__recover);
-    return (struct group_position){flows.loading ? 0 : flows.history, flow__offset()};
+    flow__lineage(out);
+    return !flows.loading;
 }
 
 /* A real process leaves this to its exit. */
@@ -396,7 +419,7 @@ __attribute__((constructor)) static void announce(void)
                                            .free = free_process,
                                            .run_workers = run_workers,
                                            .version = clients_version,
-                                           .position = position,
+                                           .lineage = lineage,
                                            .run_ctl = run_ctl,
                                            .accept = flow_take_bulk,
                                            .obey = flow_obey,

@@ -84,46 +84,84 @@ static bool has_all_seen(const struct world_node *n)
     return true;
 }
 
-static bool is_known_to_be_behind(const struct world_node *n, const struct world_node *other)
+/* Whether a node has a whole copy with all that clients have seen. */
+static bool is_complete(const struct world_node *n)
 {
-    struct group_position a = n->process->position(), b = other->process->position();
-    return a.offset != 0 && (a.history != b.history ? a.history < b.history : a.offset < b.offset);
+    struct lineage lineage;
+    return n->process->lineage(&lineage) && has_all_seen(n);
 }
 
-/* Whether docs/operating/failover.md allows that this promotion loses what clients have seen. In mode sync that takes a restart of all
- * in-sync members, a power loss of the promoted one, and positions that point to no member with everything. */
-static bool may_lose(struct world *w, const struct world_node *promoted, uint32_t cause)
+/* Whether each of the two has writes of one stream that the other lacks, with nothing to show which lost some. */
+static bool have_parted(const struct world_node *a, const struct world_node *b)
+{
+    struct lineage x, y;
+    return a->process->lineage(&x) && b->process->lineage(&y) && (x.flags & LINEAGE_CUT) == 0 &&
+           lineage_compare(&x, &y) == LINEAGE_PARTED;
+}
+
+/* Whether docs/operating/failover.md allows that this promotion loses what clients have seen. In the sync modes that takes a
+ * recovery on a damaged disk, while no member that was in sync has an intact one. */
+static bool may_lose(struct world *w, const struct world_node *promoted,
+                     const struct world_proposal *p)
 {
     const struct topo_group *g = the_group(w);
-    if (w->mode == TOPO_ASYNC) return cause != TOPO_PLANNED;
-    if (w->mode == TOPO_SYNC_FSYNC || cause != TOPO_RECOVER || !promoted->lost_power ||
-        has_all_seen(promoted))
-        return false;
+    bool intact = false, parted = true, any_damaged = false;
+    if (w->mode == TOPO_ASYNC) return p->cause != TOPO_PLANNED;
+    if (p->cause != TOPO_RECOVER || has_all_seen(promoted)) return false;
     for (uint32_t i = 0; i < g->members_count; i++) {
         const struct world_node *n = world_node_of(w, g->members[i].node);
-        if (g->members[i].standing != TOPO_OUTSIDE && has_all_seen(n) &&
-            is_known_to_be_behind(promoted, n))
-            return false;
+        any_damaged |= n->damaged;
+        if (g->members[i].standing == TOPO_OUTSIDE || n->damaged || !is_complete(n)) continue;
+        intact = true;
+        parted &= have_parted(promoted, n);
     }
-    return true;
+    if (!intact) return any_damaged;
+    w->counts->parted += parted;
+    return parted;
+}
+
+/* Notes who must set files aside, for alone having writes that this promotion gives up. */
+static void note_debts(struct world *w, const struct world_node *promoted)
+{
+    bool loses = !has_all_seen(promoted);
+    w->counts->lossy += loses && w->mode != TOPO_ASYNC;
+    for (struct world_node *n = w->nodes; n < w->nodes + w->nodes_count; n++)
+        n->owes_aside = loses && w->persistent && is_complete(n);
+}
+
+static void note_in_sync(struct world *w)
+{
+    const struct topo_group *g = the_group(w);
+    for (uint32_t i = 0; i < g->members_count; i++) {
+        struct world_node *n = world_node_of(w, g->members[i].node);
+        if (g->members[i].standing != TOPO_IN_SYNC || n->group == NULL ||
+            g->members[i].incarnation != n->me.incarnation)
+            continue;
+        n->damaged = false;
+        if (n->owes_aside) history_violation(w, "a member has thrown acknowledged writes away");
+    }
 }
 
 static void decide(struct world *w, const struct world_proposal *p)
 {
-    bool loses = p->type == TOPO_PROMOTE && may_lose(w, &w->nodes[p->node], p->cause);
+    struct world_counts before = *w->counts;
+    bool loses = p->type == TOPO_PROMOTE && may_lose(w, &w->nodes[p->node], p);
     if (p->type == TOPO_PROMOTE && w->faulty && world_draw(w, 3) == 0) /* it is the last to know */
         world_node_of(w, the_group(w)->primary)->log_deaf_ms = w->now_ms + world_draw(w, 3000);
     bool applied = commit(w, p->entry);
     if (w->nodes[p->node].proposal == p->number)
         w->nodes[p->node].proposal_index = topology_version(w->topology);
+    if (!applied) *w->counts = before;
     if (!applied) return;
     SAY(w, "log: %s (cause %u) of node %u: epoch %u, %u in sync", topology_entry_name(p->type),
         p->cause, p->node, (unsigned)the_group(w)->epoch, topo_group_isr(the_group(w)));
     w->counts->shrinks += p->type == TOPO_ISR_SHRINK;
     w->counts->grows += p->type == TOPO_ISR_GROW;
     w->counts->promotions[p->cause] += p->type == TOPO_PROMOTE;
-    w->counts->beyond_promise += loses && w->mode != TOPO_ASYNC;
+    w->nodes[p->node].owes_aside &= p->type != TOPO_PROMOTE;
+    if (loses) note_debts(w, &w->nodes[p->node]);
     if (loses) history_forget(w);
+    if (p->type == TOPO_ISR_GROW || p->type == TOPO_PROMOTE) note_in_sync(w);
 }
 
 static void run_log(struct world *w)
@@ -138,8 +176,10 @@ static void run_log(struct world *w)
 
 static void register_node(struct world_node *n)
 {
-    struct topo_node_join join = {
-        .node = {.id = n->me.node, .incarnation = n->me.incarnation, .level = TOPOLOGY_LEVEL}};
+    struct topo_node_join join = {.node = {.id = n->me.node,
+                                           .port = (uint16_t)(1 + n->index),
+                                           .incarnation = n->me.incarnation,
+                                           .level = TOPOLOGY_LEVEL}};
     n->registered = commit(n->world, encode(TOPO_NODE_JOIN, &join));
 }
 
@@ -163,18 +203,43 @@ static void follow_log(struct world_node *n)
 static const char *const fault_names[] = {FAULTS(FAULT_NAME)};
 
 /* The next process replays the disk at once, so that may_lose() sees its keys; it runs from `until_ms` on. */
-static void kill_node(struct world_node *n, bool power_loss, uint64_t until_ms)
+static void damage_node(struct world_node *n, bool power_loss, enum damage damage,
+                        uint64_t until_ms)
 {
+    static const char *const names[] = {"whole", "emptied", "truncated", "repaired", "rolled back"};
     n->dead_ms = until_ms;
     if (n->group == NULL) return;
     group_free(n->group);
     n->group = NULL;
-    n->lost_power |= power_loss;
-    process_kill(n, power_loss);
+    n->damaged |= damage != UNDAMAGED || (power_loss && n->world->mode == TOPO_SYNC);
+    n->owes_aside &= damage == UNDAMAGED && !power_loss;
+    n->world->counts->damages += damage != UNDAMAGED;
+    process_kill(n, power_loss, damage);
     if (world_draw(n->world, 8) == 0) n->shards = 1 + world_draw(n->world, WORLD_SHARDS_MAX);
-    SAY(n->world, "node %u %s, and will have %u shards", n->index,
-        power_loss ? "loses power" : "is killed", n->shards);
+    SAY(n->world, "node %u %s, its disk is %s, and it will have %u shards", n->index,
+        power_loss ? "loses power" : "is killed", names[damage], n->shards);
     process_start(n);
+}
+
+static void kill_node(struct world_node *n, bool power_loss, uint64_t until_ms)
+{
+    damage_node(n, power_loss, UNDAMAGED, until_ms);
+}
+
+static enum damage draw_damage(struct world *w)
+{
+    return (enum damage)(1 + world_draw(w, DAMAGES - 1));
+}
+
+/* All go down together and return in any order. The disk of `n` is damaged, and now and then another. */
+static void damage_while_all_down(struct world_node *n)
+{
+    struct world *w = n->world;
+    bool power_loss = w->mode == TOPO_SYNC_FSYNC && world_draw(w, 2) == 0;
+    for (struct world_node *each = w->nodes; each < w->nodes + w->nodes_count; each++)
+        damage_node(each, power_loss,
+                    each == n || world_draw(w, 8) == 0 ? draw_damage(w) : UNDAMAGED,
+                    w->now_ms + world_draw(w, 4000));
 }
 
 static void cut_from_group(struct world_node *n, uint64_t until_ms)
@@ -232,6 +297,9 @@ static void strike(struct world_node *n, enum fault fault)
         if (w->nodes[other].group != NULL)
             group_request(w->nodes[other].group, fault == FAULT_FORCE ? GROUP_FORCE : GROUP_HANDOVER);
         break;
+    case FAULT_SNAPSHOT_OF_DISK: disk_take_snapshot(n); break;
+    case FAULT_DAMAGE:      damage_node(n, false, draw_damage(w), until); break;
+    case FAULT_DAMAGE_WHILE_ALL_DOWN: damage_while_all_down(n); break;
     case FAULT_COUNT: break;
     case FAULT_POWER_LOSS_OF_ALL:
         for (uint32_t i = 0; i < w->nodes_count; i++) {
@@ -309,6 +377,23 @@ static void start_node(struct world_node *n)
     n->registered = n->proposing = false;
 }
 
+/* The operator does what `moonctl health` says, once all members are back and nothing can be proven. */
+static void give_consent(struct world_node *n)
+{
+    struct group_status s = group_status(n->group);
+    bool has_copy = false;
+    if (s.recovery != RECOVERY_UNPROVEN || s.request_pending || n->world->faulty) return;
+    for (const struct world_node *m = n->world->nodes; m < n->world->nodes + n->world->nodes_count;
+         m++) {
+        if (m->group == NULL || group_status(m->group).recovery != RECOVERY_UNPROVEN) return;
+        has_copy |= group_status(m->group).has_best_copy;
+    }
+    if (has_copy ? !s.has_best_copy : n->index != 0) return;
+    SAY(n->world, "the operator sends TAKEOVER to node %u", n->index);
+    n->world->counts->consents++;
+    group_request(n->group, GROUP_TAKEOVER);
+}
+
 static void step_node(struct world_node *n)
 {
     struct world *w = n->world;
@@ -327,6 +412,7 @@ static void step_node(struct world_node *n)
                               .settings = {.lease_ms = WORLD_LEASE_MS, .restart_wait_ms = 2000},
                               .report = &report};
     (void)group_step(n->group, &in);
+    give_consent(n);
 }
 
 /* ---- a run */
@@ -379,6 +465,7 @@ static void tear_down(struct world *w)
         w->nodes[i].process->free();
         disk_close_logs(&w->nodes[i].disk);
         buf_free(&w->nodes[i].disk.recovered);
+        buf_free(&w->nodes[i].disk.snapshot);
         topology_free(w->nodes[i].topology);
     }
     for (uint64_t i = 1; i <= topology_version(w->topology); i++)

@@ -2,6 +2,8 @@
 #ifndef MOON_TESTS_SIM_GROUP_WORLD_H
 #define MOON_TESTS_SIM_GROUP_WORLD_H
 
+#include <stdio.h>
+
 #include "cluster/failover/failover.h"
 #include "node/replication/group/wire.h"
 #include "shard/base/rng.h"
@@ -17,7 +19,8 @@
 #define FAULTS(X) \
     X(KILL) X(POWER_LOSS) X(POWER_LOSS_OF_ALL) X(PAUSE) X(PAUSE_CTL) X(PAUSE_SHARD) X(ISOLATE) X(CUT) X(CUT_ONE_WAY) \
     X(SLOW) X(CUT_FROM_GROUP) X(CUT_STREAM) X(RESET_STREAM) X(LOG_DEAF) X(LOG_MUTE) X(NO_QUORUM) X(DISK_FULL) \
-    X(DISK_SLOW) X(LARGE_WRITE) X(HANDOVER) X(FORCE) X(NEW_EPOCH) X(NEW_MINIMUM)
+    X(DISK_SLOW) X(LARGE_WRITE) X(HANDOVER) X(FORCE) X(NEW_EPOCH) X(NEW_MINIMUM) \
+    X(SNAPSHOT_OF_DISK) X(DAMAGE) X(DAMAGE_WHILE_ALL_DOWN)
 #define FAULT_ENUM(name) FAULT_##name,
 enum fault { FAULTS(FAULT_ENUM) FAULT_COUNT };
 // clang-format on
@@ -45,7 +48,10 @@ struct world_node {
     uint64_t dead_ms, paused_ms, ctl_paused_ms, shard_paused_ms[WORLD_SHARDS_MAX];
     uint64_t disk_full_ms, disk_slow_ms, log_mute_ms, log_deaf_ms;
     uint64_t cut_ms[WORLD_NODES_MAX], slow_ms[WORLD_NODES_MAX], stream_cut_ms;
-    bool large_write_due, lost_power;
+    bool large_write_due;
+    /* Its disk has lost what its mode relies on, and it has not been in sync since. */
+    bool damaged;
+    bool owes_aside; /* It alone has writes that clients have seen. */
     /* Its end of the control log. */
     struct topology *topology;
     bool registered, proposing;
@@ -57,7 +63,8 @@ struct world_node {
 };
 
 struct world_counts {
-    uint64_t replies, replica_reads, faults, shrinks, grows, beyond_promise;
+    uint64_t replies, replica_reads, faults, shrinks, grows;
+    uint64_t damages, consents, asides, lossy, parted;
     uint64_t promotions[TOPO_RECOVER + 1], resyncs[FLOW_KINDS];
 };
 

@@ -186,12 +186,13 @@ static void expect_info(struct shown *s, const char *name, uint8_t proto)
         "cluster_raft_term:0\r\n"
         "cluster_raft_commit_index:0\r\ncluster_raft_applied_index:0\r\n"
         "cluster_raft_snapshot_index:0\r\ncluster_raft_members:0\r\n"
+        "cluster_raft_voters_up:0\r\ncluster_raft_vote_to_spare:0\r\ncluster_raft_awaits_vote:0\r\n"
         "cluster_raft_failure:\r\ncluster_groups_sync:0\r\ncluster_groups_async:1\r\n"
         "cluster_groups_down:0\r\ncluster_migrations_active:0\r\n"
         "cluster_raft_has_leader:0\r\ncluster_nodes_slow:0\r\n"
         "cluster_groups_short:0\r\ncluster_groups_in_one_place:0\r\n"
         "cluster_copies_min:0\r\ncluster_shape_met:1\r\ncluster_node_placed:1\r\n"
-        "cluster_feature_level:2\r\n\r\n",
+        "cluster_feature_level:3\r\n\r\n",
         (unsigned long long)s->v.control.version);
     assert_int_equal(got.len, from + lines + (size_t)n);
     assert_memory_equal(got.data + from + lines, control, (size_t)n);

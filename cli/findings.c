@@ -1,0 +1,87 @@
+/* The findings of `moonctl health` beyond a node's readiness (see findings.h). */
+#include "cli/findings.h"
+
+#include "shard/resp/fields.h"
+
+#define FULL_SHARE 0.99 /* of maxmemory: the use hovers around it while writes are refused */
+#define DAY_S 86400.0
+
+const struct certificate_kind certificate_kinds[2] = {
+    {"tls_certificate_expires_in_seconds", "its certificate",
+     "renew the files, and then run `moonctl config set tls-cert-file FILE` there"},
+    {"tls_ca_expires_in_seconds", "the certificate of its CA",
+     "add the new CA to tls-ca-cert-file on all nodes, and then renew their certificates"}};
+
+static bool is(struct bytes info, const char *name, const char *value)
+{
+    return bytes_is(fields_text(info, name), value);
+}
+
+static void find_in_disk(struct bytes info, struct buf *problems, struct buf *notes)
+{
+    double free = fields_number(info, "disk_free_bytes");
+    if (is(info, "disk_low", "1"))
+        buf_addf(problems, "its disk is nearly full, and writes are refused: free some space, or "
+                           "delete keys\n");
+    else if (is(info, "aof_enabled", "1") && free < 2 * fields_number(info, "disk_reserve_bytes"))
+        buf_addf(problems,
+                 "its disk has %.0f MB free, hardly more than a checkpoint or a new copy needs: "
+                 "free some space, or enlarge it\n",
+                 free / (1 << 20));
+    if (is(info, "rdb_last_bgsave_status", "err") || is(info, "aof_last_bgrewrite_status", "err"))
+        buf_addf(problems,
+                 "the last save or checkpoint failed: see the node's log and `moonctl doctor`\n");
+    if (is(info, "aside_last_status", "err"))
+        buf_addf(is(info, "master_link_status", "down") ? problems : notes,
+                 "it could not set its files aside before a new copy: its log says why; usually "
+                 "the disk needs space\n");
+    if (fields_number(info, "aside_copies") > 0)
+        buf_addf(notes,
+                 "it has set aside %.0f copies of data that may exist nowhere else: see `moonctl "
+                 "data list DIR` there, and restore or delete them\n",
+                 fields_number(info, "aside_copies"));
+}
+
+/* A node whose certificate has ended keeps its links, but cannot come back from a restart. */
+static void find_in_certificates(struct bytes info, struct buf *problems, struct buf *notes)
+{
+    for (size_t i = 0; i < COUNT_OF(certificate_kinds); i++) {
+        const struct certificate_kind *kind = &certificate_kinds[i];
+        double days = fields_number(info, kind->field) / DAY_S;
+        if (fields_text(info, kind->field).len == 0 || days >= CERTIFICATE_DAYS_MIN) continue;
+        if (days < 0)
+            buf_addf(problems, "%s has expired: %s\n", kind->name, kind->remedy);
+        else
+            buf_addf(days <= 1 ? problems : notes, "%s ends in %.1f days: %s\n", kind->name, days,
+                     kind->remedy);
+    }
+}
+
+void findings_of_node(struct bytes info, struct buf *problems, struct buf *notes)
+{
+    double limit = fields_number(info, "maxmemory"),
+           used = fields_number(info, "used_memory") -
+                  fields_number(info, "mem_not_counted_for_evict");
+    if (limit > 0 && used >= limit * FULL_SHARE && is(info, "maxmemory_policy", "noeviction"))
+        buf_addf(problems, "memory is full and writes are refused: see `moonctl keys big`, or "
+                           "raise maxmemory\n");
+    find_in_disk(info, problems, notes);
+    find_in_certificates(info, problems, notes);
+}
+
+void findings_of_votes(struct bytes info, struct buf *problems)
+{
+    if (fields_text(info, "cluster_raft_role").len == 0) return;
+    if (fields_text(info, "cluster_raft_leader").len == 0)
+        buf_addf(problems,
+                 "the Raft log has no leader, so no failover can happen: start the nodes that are "
+                 "down (`moonctl raft status`). If most are lost for good, run `moonctl cluster "
+                 "recover`\n");
+    else if (is(info, "cluster_raft_vote_to_spare", "0") &&
+             fields_number(info, "cluster_known_nodes") >= 3)
+        buf_addf(problems,
+                 "%.0f of %.0f Raft voters are up, so the next stop could lose the majority: start "
+                 "the nodes that are down, and wait until a new node has its vote\n",
+                 fields_number(info, "cluster_raft_voters_up"),
+                 fields_number(info, "cluster_raft_members"));
+}

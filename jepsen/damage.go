@@ -1,0 +1,88 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+)
+
+// These faults damage the disk of one member. Another member of its group has an intact copy, so nothing may be lost.
+
+// A damage is prepared while the victim runs. The function that it returns is called after the victim was killed.
+type damage func(s scene) func()
+
+// damaged kills the victim alone, its group or the whole cluster. The nodes return in any order, some of them late.
+func damaged(prepare damage) func(scene) {
+	return func(s scene) {
+		inflict := prepare(s)
+		down := pick(s.rng, [][]*node{s.alone(), s.group(s.victim.group.Load()), s.members(), s.members()})
+		killAtOnce(down)
+		inflict()
+		must(os.RemoveAll(s.victim.undoFile()))
+		s.holdThen(func() {
+			for _, n := range shuffled(s.rng, down) {
+				s.note("%s returns", n)
+				n.start()
+				if s.rng.Intn(3) == 0 {
+					time.Sleep(upTo(s.rng, 3*time.Second))
+				}
+			}
+		})
+	}
+}
+
+func (n *node) wal() string { return n.data() + "/log" }
+
+func emptyWAL(s scene) func() {
+	return func() { must(os.RemoveAll(s.victim.wal())) }
+}
+
+// editSegment passes one segment to edit, with an offset in the later half of what was written to it.
+func (s scene) editSegment(edit func(text []byte, at int) []byte) {
+	names, err := filepath.Glob(s.victim.wal() + "/log-*")
+	must(err)
+	for _, name := range shuffled(s.rng, names) {
+		text, err := os.ReadFile(name)
+		must(err)
+		if used := len(bytes.TrimRight(text, "\x00")); used > 2048 {
+			at := used - 1 - s.rng.Intn(used/2)
+			s.note("%s is damaged at byte %d of %d", name, at, used)
+			must(os.WriteFile(name, edit(text, at), 0o600))
+			s.tally["segments damaged"]++
+			break
+		}
+	}
+	// An operator does this when a node refuses to start. It leaves a WAL alone that merely ends early.
+	out, err := child(s.moonctl, "data", "repair", s.victim.data(), "--yes").CombinedOutput()
+	s.note("moonctl data repair: %q", out)
+	if err != nil {
+		s.trouble(fmt.Errorf("moonctl data repair: %w: %q", err, out))
+	}
+}
+
+func truncateWAL(s scene) func() {
+	return func() { s.editSegment(func(text []byte, at int) []byte { return text[:at] }) }
+}
+
+func repairWAL(s scene) func() {
+	return func() { s.editSegment(func(text []byte, at int) []byte { text[at] ^= 0x55; return text }) }
+}
+
+// rollBack takes a snapshot of the whole disk, as a hypervisor does, and puts it back after further writes.
+func rollBack(s scene) func() {
+	snapshot := s.victim.disk() + ".snapshot"
+	s.victim.signal(syscall.SIGSTOP)
+	time.Sleep(20 * time.Millisecond) // System calls that have begun must end first.
+	must(child("cp", "-a", s.victim.data(), snapshot).Run())
+	s.victim.signal(syscall.SIGCONT)
+	s.burst()
+	time.Sleep(time.Second + upTo(s.rng, 2*time.Second))
+	s.trouble(until("the calm after a snapshot", s.healthy))
+	return func() {
+		must(os.RemoveAll(s.victim.data()))
+		must(child("mv", snapshot, s.victim.data()).Run())
+	}
+}

@@ -1,0 +1,74 @@
+/* node/cluster/addresses.c: lets nodes that have all changed their addresses find each other through
+ * any one seed, on the control thread. The topology has the old addresses until a Raft majority has
+ * met. So a node without a leader asks the nodes that it does reach where the others are now. */
+#include "cluster/control/meta.h"
+#include "cluster/membership/membership.h"
+#include "shard/resp/fields.h"
+
+#define ASK_EVERY_MS 500u
+#define ASKED_MAX 3u /* Nodes that are asked in one round. */
+#define TOLD_MAX 64u /* Addresses in one answer. */
+
+static uint64_t ask_at_ms;
+static uint32_t turn;
+
+static void tick(struct loop *l)
+{
+    const struct topology *t = ctl_topology(loop_ctl(l));
+    if (loop_now_ms(l) < ask_at_ms || !topo_id_is_none(loop_leader(l))) return;
+    ask_at_ms = loop_now_ms(l) + ASK_EVERY_MS;
+    for (uint32_t i = 0, asked = 0; i < topology_nodes(t) && asked < ASKED_MAX; i++) {
+        struct topo_id id = topology_node_at(t, turn++ % topology_nodes(t))->info.id;
+        if (bus_find(loop_bus(l), id) == NULL) continue;
+        (void)bus_send(loop_bus(l), id, BUS_META, META_ASK_ADDRESSES, BYTES_LIT(""));
+        asked++;
+    }
+}
+
+/* A node that listens on all interfaces announces no address. It is then looked for where its link
+ * comes from, at the bus port that it had. */
+static void tell_addresses(struct loop *l, struct topo_id to)
+{
+    const struct topology *t = ctl_topology(loop_ctl(l));
+    struct buf lines = {.tag = MEM_CLUSTER};
+    for (uint32_t i = 0, told = 0; i < topology_nodes(t) && told < TOLD_MAX; i++) {
+        const struct topo_node_info *info = &topology_node_at(t, turn++ % topology_nodes(t))->info;
+        const struct bus_node *link = bus_find(loop_bus(l), info->id);
+        if (link == NULL || topo_id_equal(info->id, to)) continue;
+        struct bus_address seen = bus_address_of(bytes_of(link->remote_ip), info->bus_port);
+        buf_addf(&lines, "%s %s\n", topo_id_hex(info->id).text,
+                 link->address[0] != '\0' ? link->address : seen.text);
+        told++;
+    }
+    if (lines.len > 0) (void)bus_send(loop_bus(l), to, BUS_META, META_ADDRESSES, buf_bytes(&lines));
+    buf_free(&lines);
+}
+
+/* The handshake proves who answers at an address, so a wrong one costs only a dial. */
+static void try_addresses(struct loop *l, struct bytes lines)
+{
+    for (uint32_t count = 0; lines.len > 0 && count < TOLD_MAX; count++) {
+        struct bytes line = fields_cut(&lines, '\n');
+        struct bus_address address = {""};
+        struct topo_id id;
+        if (!topo_id_parse(fields_cut(&line, ' '), &id) || line.len == 0 ||
+            line.len >= sizeof address.text || !loop_misses_link(l, id))
+            continue;
+        memcpy(address.text, line.data, line.len);
+        enum rc rc = bus_meet(loop_bus(l), address.text, 0);
+        (void)rc; /* The next round tries again. */
+    }
+}
+
+static bool on_message(struct loop *l, const struct bus_node *from, uint16_t channel, uint8_t type,
+                       struct bytes body)
+{
+    if (channel != BUS_META || (type != META_ASK_ADDRESSES && type != META_ADDRESSES)) return false;
+    if (type == META_ASK_ADDRESSES)
+        tell_addresses(l, from->id);
+    else
+        try_addresses(l, body);
+    return true;
+}
+
+const struct loop_part cluster_addresses_part = {.tick = tick, .on_message = on_message};
