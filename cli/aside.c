@@ -12,6 +12,13 @@
 
 #define NEXT_LIST "`moonctl data list DIR` shows the names."
 
+static struct store_path path_in(const char *dir, const char *name, const char *rest)
+{
+    struct store_path p;
+    snprintf(p.text, sizeof p.text, "%s/aside/%s%s", dir, name, rest);
+    return p;
+}
+
 static uint64_t bytes_of_copy(struct store *s, const char *name)
 {
     struct buf files = {.tag = MEM_CONN};
@@ -29,7 +36,7 @@ static uint64_t bytes_of_copy(struct store *s, const char *name)
 static const char *about_of(const char *dir, const char *name)
 {
     bool is_plain = name[0] != '.' && strchr(name, '/') == NULL && strstr(name, ".part") == NULL;
-    return is_plain ? cli_read_file(store_path("%s/aside/%s/ABOUT", dir, name).text) : NULL;
+    return is_plain ? cli_read_file(path_in(dir, name, "/ABOUT").text) : NULL;
 }
 
 enum cli_exit aside_list(const char *dir)
@@ -38,7 +45,7 @@ enum cli_exit aside_list(const char *dir)
     struct buf names = {.tag = MEM_CONN};
     if (access(dir, R_OK) != 0)
         return cli_fail(CLI_NOT_FOUND, NULL, "data: cannot read %s: %s", dir, strerror(errno));
-    enum cli_exit code = store_open(&s, store_path("%s/aside", dir).text);
+    enum cli_exit code = store_open(&s, path_in(dir, "", "").text);
     if (code != CLI_OK) return code;
     code = store_list(&s, "", &names);
     if (code != CLI_OK && code != CLI_NOT_FOUND) return store_fail(&s, code, "data");
@@ -76,7 +83,7 @@ enum cli_exit aside_remove(const char *dir, const char *name, bool yes, bool dry
     (void)fflush(stdout);
     if (dry_run) return CLI_OK;
     if (!yes && !cli_confirm("Delete it?")) return CLI_REFUSED;
-    enum cli_exit code = store_open(&s, store_path("%s/aside", dir).text);
+    enum cli_exit code = store_open(&s, path_in(dir, "", "").text);
     if (code != CLI_OK) return code;
     code = store_remove_all(&s, name, NULL, NULL);
     code = code == CLI_OK ? CLI_OK : store_fail(&s, code, "data");
@@ -91,7 +98,7 @@ enum cli_exit aside_restore(int argc, char **argv)
                         "data: restore takes a directory and a name, and then the options of "
                         "`moonctl restore`");
     if (about_of(argv[1], argv[2]) == NULL) return no_such_copy(argv[1], argv[2]);
-    argv[2] = cli_keep(bytes_of(store_path("%s/aside/%s", argv[1], argv[2]).text));
+    argv[2] = cli_keep(bytes_of(path_in(argv[1], argv[2], "").text));
     argv[1] = argv[0];
     return cli_restore(argc - 1, argv + 1);
 }

@@ -8,7 +8,7 @@
 
 const struct certificate_kind certificate_kinds[2] = {
     {"tls_certificate_expires_in_seconds", "its certificate",
-     "renew the files, and then run `moonctl config set tls-cert-file FILE` there"},
+     "renew the files; the node reloads them"},
     {"tls_ca_expires_in_seconds", "the certificate of its CA",
      "add the new CA to tls-ca-cert-file on all nodes, and then renew their certificates"}};
 

@@ -62,6 +62,12 @@ bool secure_load(void)
     return false;
 }
 
+bool secure_ca_seconds_left(int64_t *out)
+{
+    const struct tls_context *context = certificates_of(CERTIFICATES_CLIENTS);
+    return context != NULL && tls_ca_seconds_left(context, out);
+}
+
 bool secure_seconds_left(int64_t *out)
 {
     if (!has_port() || certificates_of(CERTIFICATES_CLIENTS) == NULL) return false;

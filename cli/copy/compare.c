@@ -20,6 +20,13 @@ static const struct reading readings[] = {
     {"zset", "ZRANGE", "0 -1 WITHSCORES", true},
     {"stream", "XRANGE", "- +", true},
     {SUGGESTIONS_TYPE, "FT.SUGLEN", "", true},
+    {"ReJSON-RL", "JSON.GET", "", true},
+    {"TSDB-TYPE", "TS.RANGE", "- +", true},
+    {"MBbloom--", "BF.CARD", "", true},
+    {"CMSk-TYPE", "CMS.INFO", "", true},
+    {"TopK-TYPE", "TOPK.LIST", "WITHCOUNT", false},
+    {"TDIS-TYPE", "TDIGEST.MAX", "", true},
+    {"vectorset", "VCARD", "", true},
 };
 
 /* Replies nest four deep at most. */
@@ -44,7 +51,7 @@ struct pair {
     struct peer *source;
     struct sink *target;
     uint32_t db;
-    bool samples;
+    bool samples, by_digest, names_only;
     struct buf key;
 };
 
@@ -102,6 +109,89 @@ static void compare_key(struct pair *p, struct bytes key, struct comparison *c)
         snprintf(c->example, sizeof c->example, "%.*s", BYTES_ARG(buf_bytes(&p->key)));
 }
 
+/* ---- Batches. Each step is one pipeline to the source and one to each primary of the target. */
+
+struct item {
+    struct bytes key;
+    const struct reading *contents;
+    bool differs;
+};
+enum step { STEP_EXISTS, STEP_DIGEST, STEP_TYPE, STEP_EXPIRY, STEP_CONTENTS };
+
+static uint32_t words_of(enum step step, const struct item *item, struct bytes *out)
+{
+    static const char *const commands[] = {"EXISTS", "DIGEST", "TYPE", "PEXPIRETIME"};
+    uint32_t count = 0;
+    if (step == STEP_CONTENTS && item->contents == NULL) return 0;
+    if (step == STEP_DIGEST) out[count++] = BYTES_LIT("SITE");
+    out[count++] = bytes_of(step == STEP_CONTENTS ? item->contents->command : commands[step]);
+    out[count++] = item->key;
+    for (struct bytes rest = bytes_of(step == STEP_CONTENTS ? item->contents->arguments : "");
+         rest.len > 0;)
+        out[count++] = fields_cut(&rest, ' ');
+    return count;
+}
+
+static void run_step(struct pair *p, enum step step, struct item *items, uint32_t count)
+{
+    struct bytes words[5];
+    EACH_LANE (l, p->target) { /* This selects the database, and leaves no reply unread. */
+        (void)SINK_CALL(p->target, l, p->db, BYTES_LIT("PING"));
+    }
+    for (uint32_t i = 0, n; i < count; i++) {
+        if ((n = words_of(step, &items[i], words)) == 0) continue;
+        link_add(&p->source->link, words, n);
+        link_add(&sink_lane(p->target, items[i].key)->peer->link, words, n);
+    }
+    for (struct item *item = items; item < items + count; item++) {
+        if (words_of(step, item, words) == 0) continue;
+        struct peer *target = sink_lane(p->target, item->key)->peer;
+        const struct resp_value *theirs = peer_read(p->source), *ours = peer_read(target);
+        bool is_ordered = step != STEP_CONTENTS || item->contents->is_ordered;
+        item->differs |= theirs->type == RESP_ERROR
+                             ? step == STEP_DIGEST
+                             : digest_of(theirs, is_ordered) != digest_of(ours, is_ordered);
+        for (size_t i = 0; step == STEP_TYPE && i < COUNT_OF(readings); i++)
+            if (bytes_is(theirs->text, readings[i].type)) item->contents = &readings[i];
+        peer_forget(p->source);
+        peer_forget(target);
+    }
+}
+
+/* A key that seems to differ is read once more, because it may have expired in between. */
+static void compare_batch(struct pair *p, const struct resp_value *keys, uint32_t count,
+                          struct comparison *c)
+{
+    if (count == 0) return;
+    struct item *items = mem_zalloc(MEM_CONN, count * sizeof *items);
+    enum step first = p->names_only ? STEP_EXISTS : p->by_digest ? STEP_DIGEST : STEP_TYPE;
+    enum step last = first == STEP_TYPE ? STEP_CONTENTS : first;
+    uint32_t left = 0;
+    for (uint32_t i = 0; i < count; i++)
+        if (!keys[i].null) items[left++].key = keys[i].text;
+    c->compared += left;
+    for (uint32_t round = 0; round < 2 && left > 0; round++) {
+        uint32_t differing = 0;
+        if (round > 0) cli_sleep(0.005);
+        for (enum step step = first; step <= last; step++)
+            run_step(p, step, items, left);
+        for (uint32_t i = 0; i < left; i++)
+            if (items[i].differs) items[differing++] = (struct item){.key = items[i].key};
+        left = differing;
+    }
+    for (uint32_t i = 0; i < left; i++) {
+        p->key.len = 0;
+        buf_add_bytes(&p->key, items[i].key);
+        /* Some types have another name in Redis. */
+        if (first == STEP_TYPE && is_equal(p)) continue;
+        if (c->differing++ == 0)
+            snprintf(c->example, sizeof c->example, "%.*s", BYTES_ARG(items[i].key));
+    }
+    mem_free(MEM_CONN, items, count * sizeof *items);
+}
+
+/* ---- All keys, or a sample. */
+
 static bool works(const struct pair *p)
 {
     return p->source->failure == CLI_OK && sink_is_ok(p->target);
@@ -116,8 +206,7 @@ static void compare_all(struct pair *p, struct comparison *c)
         arena_init(&p->source->arena);
         if (page->count == 2)
             snprintf(cursor, sizeof cursor, "%.*s", BYTES_ARG(page->items[0].text));
-        for (uint32_t i = 0; page->count == 2 && i < page->items[1].count && works(p); i++)
-            compare_key(p, page->items[1].items[i].text, c);
+        if (page->count == 2) compare_batch(p, page->items[1].items, page->items[1].count, c);
         arena_free(&kept);
     } while (strcmp(cursor, "0") != 0 && works(p));
 }
@@ -131,14 +220,24 @@ static void compare_some(struct pair *p, double seconds, struct comparison *c)
                          (i == 0 || cli_now_s() < end_s);
          i++) {
         const struct resp_value *key = PEER_CALL(p->source, "RANDOMKEY");
-        if (!key->null) compare_key(p, key->text, c);
+        struct arena kept = p->source->arena;
+        arena_init(&p->source->arena);
+        if (p->by_digest)
+            compare_batch(p, key, 1, c);
+        else if (!key->null)
+            compare_key(p, key->text, c);
+        arena_free(&kept);
     }
 }
 
 void compare_keys(struct peer *source, struct sink *target, double seconds, struct comparison *c)
 {
-    struct pair p = {
-        .source = source, .target = target, .samples = seconds > 0, .key.tag = MEM_CONN};
+    struct pair p = {.source = source,
+                     .target = target,
+                     .samples = seconds > 0,
+                     .by_digest = c->by_digest,
+                     .names_only = c->names_only,
+                     .key.tag = MEM_CONN};
     uint64_t databases[4];
     uint32_t count = 0;
     databases_of(PEER_CALL(source, "INFO", "keyspace")->text, databases);

@@ -6,6 +6,8 @@
 #include "cli/copy/sink.h"
 
 struct comparison {
+    bool by_digest;  /* Both sides know SITE DIGEST, which covers every type. */
+    bool names_only; /* It only asks whether the keys exist. */
     uint64_t compared, differing;
     char example[96]; /* the first key that differs */
 };

@@ -17,7 +17,7 @@ static bool await_lag(struct import *im, uint64_t bytes, double seconds)
     for (double end_s = cli_now_s() + seconds; cli_now_s() < end_s && !cli_interrupted;
          cli_sleep(0.002)) {
         if (feeds_lag(im) <= bytes) return true;
-        if (bytes > 0) (void)feeds_follow_topology(im);
+        if (bytes > 0 || im->is_tracked) (void)feeds_follow_topology(im);
     }
     return false;
 }
@@ -26,7 +26,7 @@ static bool tell_all(struct import *im, const char *const *words)
 {
     bool ok = true;
     EACH_FEED (f, im) {
-        ok &= peer_try(&f->peer, words)->type == RESP_SIMPLE;
+        if (f->has_slots) ok &= peer_try(&f->peer, words)->type == RESP_SIMPLE;
     }
     return ok;
 }
@@ -37,47 +37,56 @@ static bool is_settled(struct import *im)
 {
     bool settled = true;
     EACH_FEED (f, im) {
+        if (!f->has_slots) continue;
         settled &= bytes_is(fields_text(PEER_CALL(&f->peer, "INFO", "replication")->text, "role"),
                             "master");
         if (!im->from_cluster) break;
         struct members list = members_read(&f->peer, false);
         struct bytes ranges = list.self->ranges;
-        struct slot_set own = slot_set_parse(ranges, ' ');
-        settled &= memcmp(&own, &f->follower->slots, sizeof own) == 0 &&
+        struct slot_set own = slot_set_parse(ranges, ' '), followed = follower_slots(f->follower);
+        settled &= memcmp(&own, &followed, sizeof own) == 0 &&
                    memchr(ranges.data, '[', ranges.len) == NULL;
         members_free(&list);
     }
     return settled;
 }
 
-static double volatile_keys(struct bytes info)
+static struct peer *any_source(struct import *im)
 {
-    struct bytes name, value;
-    double keys = 0;
-    while (fields_next(&info, &name, &value))
-        keys += fields_item(value, "expires");
-    return keys;
+    EACH_FEED (f, im) {
+        if (f->has_slots) return &f->peer;
+    }
+    return &im->source;
 }
 
-/* A key whose time has passed counts until it is deleted, and a snapshot may have left it out. */
+/* A key whose time has passed counts until it is deleted, and a snapshot may have left it out. So
+ * if the numbers differ, the names of all keys decide. */
 static enum cli_exit verify(struct import *im, bool compares_all, struct buf *said)
 {
     struct sink *target = sink_open(&im->target);
-    struct comparison c = {.compared = 0};
-    double keys = 0, may_lack = 0,
-           seconds = SAMPLE_S * sizeof(struct feed *) / (double)im->feeds.len;
+    struct comparison c = {.by_digest = im->from.is_kept && im->to.is_kept};
+    double keys = 0, seconds = SAMPLE_S * sizeof(struct feed *) / (double)im->feeds.len;
     uint64_t refused = im->refused;
     const char *trouble = NULL;
     EACH_FEED (f, im) {
-        struct bytes info = PEER_CALL(&f->peer, "INFO", "keyspace")->text;
-        keys += fields_keys(info);
-        may_lack += volatile_keys(info);
+        if (f->has_slots) keys += fields_keys(PEER_CALL(&f->peer, "INFO", "keyspace")->text);
         refused += f->follower->refused;
-        compare_keys(&f->peer, target, compares_all ? 0 : seconds, &c);
-        if (f->peer.failure != CLI_OK) trouble = f->peer.why;
     }
-    compare_definitions(&((struct feed **)(void *)im->feeds.data)[0]->peer, target, true, said);
     double found = (double)sink_count_keys(target);
+    c.names_only = found < keys && !compares_all;
+    if (c.names_only) (void)TELL_ALL(im, "CLIENT", "PAUSE", LONG_PAUSE_MS, "WRITE");
+    for (uint32_t passes = 1u + c.names_only; passes > 0 && c.differing <= refused; passes--) {
+        EACH_FEED (f, im) {
+            if (!f->has_slots) continue;
+            compare_keys(&f->peer, target, compares_all || c.names_only ? 0 : seconds, &c);
+            if (f->peer.failure != CLI_OK) trouble = f->peer.why;
+        }
+        if (c.names_only && c.differing <= refused) c.compared = c.differing = 0;
+        c.names_only = false;
+    }
+    compare_definitions(any_source(im), target, true, said);
+    if (im->from_moon && im->epoch != 0)
+        site_copy_users(any_source(im), &im->target, im->epoch, &im->users, said);
     if (!sink_is_ok(target)) trouble = target->entry.why;
     buf_addf(said,
              "the source has %s and the target %.0f; of %llu that were compared %llu "
@@ -89,15 +98,14 @@ static enum cli_exit verify(struct import *im, bool compares_all, struct buf *sa
                  (unsigned long long)refused);
     if (trouble != NULL) buf_addf(said, "%s\n", trouble);
     sink_close(target);
-    bool fits =
-        found <= keys && found + may_lack + (double)refused >= keys && c.differing <= refused;
+    bool fits = found <= keys && c.differing <= refused;
     return trouble != NULL ? CLI_FAILED : fits ? CLI_OK : CLI_UNHEALTHY;
 }
 
 /* Replicas get the setting too, should one be promoted. */
 static bool refuse_writes(struct import *im)
 {
-    struct members list = members_read(&((struct feed **)(void *)im->feeds.data)[0]->peer, false);
+    struct members list = members_read(any_source(im), false);
     EACH_MEMBER (m, &list) {
         if (m->primary_id[0] != 0 && !m->failed)
             (void)PEER_TRY(member_peer(m), "CONFIG", "SET", "min-replicas-to-write",
@@ -111,6 +119,10 @@ static bool refuse_writes(struct import *im)
 static enum cli_exit release_target(struct import *im, struct buf *said)
 {
     feeds_stop(im);
+    if (im->to.is_kept && !SITE_CHANGE(&im->target, said, "PROMOTE")) {
+        buf_addf(said, "the target is still a standby: run `moonctl import cutover --force`\n");
+        return CLI_FAILED;
+    }
     bool has_quotas = replay_set_quotas(&im->target);
     if (!has_quotas) buf_addf(said, "the quotas of workspaces could not be set: use WS QUOTA\n");
     if (import_set_mode(&im->target, "no")) return has_quotas ? CLI_OK : CLI_FAILED;
@@ -144,7 +156,15 @@ enum cli_exit import_cut_over(struct import *im, bool compares_all, struct buf *
     }
     double paused_s = cli_now_s();
     enum cli_exit code = check_in_pause(im, compares_all, said);
-    bool refuses = code == CLI_OK && refuse_writes(im);
+    bool is_closed = code == CLI_OK && im->from.is_kept &&
+                     SITE_CHANGE(any_source(im), said, "CLOSE", im->to.name);
+    bool refuses = is_closed || (code == CLI_OK && refuse_writes(im));
+    /* A primary that was promoted meanwhile has not been paused. */
+    if (is_closed && im->from_cluster) (void)feeds_follow_topology(im);
+    if (is_closed && !await_lag(im, 0, APPROACH_S)) {
+        (void)SITE_CHANGE(&im->source, said, "OPEN");
+        code = CLI_TIMEOUT;
+    }
     if (code == CLI_OK && !refuses)
         (void)TELL_ALL(im, "CLIENT", "PAUSE", LONG_PAUSE_MS, "WRITE");
     else
@@ -157,15 +177,17 @@ enum cli_exit import_cut_over(struct import *im, bool compares_all, struct buf *
     buf_addf(said,
              "cut over; nobody could write for %.0f ms. Send the clients to the target now.\n%s\n",
              (cli_now_s() - paused_s) * 1000,
-             refuses ? "The source refuses writes until `CONFIG SET min-replicas-to-write 0`."
-                     : "The source holds writes for a day, or until `CLIENT UNPAUSE`.");
+             is_closed ? "The source refuses writes, also after a restart, until `SITE OPEN`."
+             : refuses ? "The source refuses writes until `CONFIG SET min-replicas-to-write 0`."
+                       : "The source holds writes for a day, or until `CLIENT UNPAUSE`.");
     return code;
 }
 
 enum cli_exit import_break_off(struct import *im, struct buf *said)
 {
+    if (im->to.is_kept) site_tell_missing(&im->target, said);
     EACH_FEED (f, im) {
-        if (f->follower->state == FOLLOWER_COPIES)
+        if (!im->to.is_kept && f->follower->state == FOLLOWER_COPIES)
             buf_addf(said, "WARNING: the slots %s were being copied, and are incomplete\n",
                      slot_set_text(&f->follower->slots).text);
     }

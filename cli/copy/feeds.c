@@ -1,5 +1,6 @@
-/* One follower for each primary of the source. When a primary is replaced its follower is redirected. When its slots change the follower
- * is replaced, and copies them again: the streams of two primaries do not say in which order a key left one and reached the other. */
+/* One follower for each primary of the source. When a primary is replaced its follower is redirected. The followers of a Moon cluster
+ * pass moving slots on to each other. With other sources, a follower whose slots change is replaced and copies them again: their streams
+ * do not say in which order a key left one primary and reached the other. */
 #include <stdio.h>
 
 #include "cli/copy/import.h"
@@ -12,19 +13,27 @@ static void aim(struct feed *f, const struct target *at)
     f->peer.target.host = f->host;
 }
 
-static void start_feed(struct import *im, const struct target *at, const struct slot_set *slots)
+static void start_feed(struct import *im, const struct member *m, const struct target *at,
+                       const struct slot_set *slots)
 {
     struct feed *f = mem_zalloc(MEM_CONN, sizeof *f);
+    memcpy(f->id, m->id, sizeof f->id);
+    f->has_slots = m->slots > 0;
     f->peer = PEER("import");
     aim(f, at);
     f->follower = mem_alloc(MEM_CONN, sizeof *f->follower);
     *f->follower = (struct follower){.to = im->target.target,
                                      .slots = *slots,
+                                     .is_tracked = im->is_tracked,
+                                     .epoch = im->epoch,
+                                     .source_name = im->from.name,
+                                     .equal_s = &im->equal_s,
                                      .from_cluster = im->from_cluster,
                                      .from_moon = im->from_moon,
                                      .skips_refused = im->skips_refused};
     for (size_t i = 0; i < COUNT_OF(slots->bits); i++)
         f->follower->overwrites |= (slots->bits[i] & im->copied.bits[i]) != 0;
+    f->follower->overwrites |= im->is_tracked && m->slots == 0;
     slot_set_unite(&im->copied, slots);
     if (!follower_start(f->follower, at)) mem_die(sizeof *f);
     buf_add(&im->feeds, &f, sizeof(struct feed *));
@@ -59,7 +68,7 @@ static bool connect_feed(struct feed *f)
 }
 
 /* The address that was given, or else any primary that is known. */
-static struct peer *reach_source(struct import *im)
+struct peer *feeds_reach_source(struct import *im)
 {
     peer_forget(&im->source);
     if (im->source.failure == CLI_OK || peer_connect(&im->source)) return &im->source;
@@ -89,6 +98,27 @@ static struct member *primary_with(const struct members *list, const struct slot
     return NULL;
 }
 
+/* Finds the primary of each feed's group. Nodes that are still primaries are matched first. */
+static void match_groups(const struct members *list, struct feed **feeds, size_t count,
+                         struct member **out)
+{
+    for (size_t i = 0; i < count; i++) {
+        struct member *m = members_find(list, feeds[i]->id);
+        out[i] = m != NULL && m->primary_id[0] == 0 ? m : NULL;
+    }
+    for (size_t i = 0; i < count; i++) {
+        if (out[i] != NULL) continue;
+        const struct member *m = members_find(list, feeds[i]->id);
+        struct slot_set slots = follower_slots(feeds[i]->follower);
+        struct member *heir = m != NULL                    ? members_find(list, m->primary_id)
+                              : slot_set_count(&slots) > 0 ? primary_with(list, &slots)
+                                                           : NULL;
+        for (size_t k = 0; k < count; k++)
+            if (out[k] == heir) heir = NULL;
+        out[i] = heir;
+    }
+}
+
 static bool follow_members(struct import *im, const struct members *list, const struct peer *asked)
 {
     struct buf before = im->feeds;
@@ -102,7 +132,8 @@ static bool follow_members(struct import *im, const struct members *list, const 
     struct feed **feeds = (void *)before.data;
     for (size_t i = 0; i < list->count; i++)
         slots[i] = slots_of(list, &list->all[i]);
-    for (size_t i = 0; i < count; i++)
+    if (im->is_tracked) match_groups(list, feeds, count, owners);
+    for (size_t i = 0; i < count && !im->is_tracked; i++)
         owners[i] = primary_with(list, &feeds[i]->follower->slots);
     buf_init(&im->feeds, MEM_CONN);
     for (size_t i = 0; i < count; i++) {
@@ -114,11 +145,16 @@ static bool follow_members(struct import *im, const struct members *list, const 
         aim(feeds[i], address_of(list, owners[i], &copy));
         follower_redirect(feeds[i]->follower, &feeds[i]->peer.target);
         buf_add(&im->feeds, &feeds[i], sizeof(struct feed *));
-        owners[i]->slots = 0; /* It has its feed. */
+        memcpy(feeds[i]->id, owners[i]->id, sizeof feeds[i]->id);
+        feeds[i]->has_slots = owners[i]->slots > 0;
     }
     EACH_MEMBER (m, list) {
-        same &= m->slots == 0;
-        if (m->slots > 0) start_feed(im, address_of(list, m, &copy), &slots[m - list->all]);
+        /* A primary without slots may get some at any time. */
+        bool needs_feed = m->slots > 0 || (im->is_tracked && m->primary_id[0] == 0 && !m->failed);
+        for (size_t i = 0; i < count; i++)
+            needs_feed &= owners[i] != m;
+        same &= !needs_feed;
+        if (needs_feed) start_feed(im, m, address_of(list, m, &copy), &slots[m - list->all]);
     }
     mem_free(MEM_CONN, slots, list->count * sizeof *slots);
     mem_free(MEM_CONN, owners, before.len + 1);
@@ -129,7 +165,7 @@ static bool follow_members(struct import *im, const struct members *list, const 
 bool feeds_follow_topology(struct import *im)
 {
     if (!im->from_cluster && im->feeds.len > 0) return true;
-    struct peer *asked = reach_source(im);
+    struct peer *asked = feeds_reach_source(im);
     if (asked == NULL) return false;
     struct members list = members_read(asked, false);
     bool known = asked->failure == CLI_OK && (!im->from_cluster || list.self->id[0] != 0);
@@ -138,11 +174,29 @@ bool feeds_follow_topology(struct import *im)
     return same;
 }
 
+/* Notes the time at which the ends of the streams were read, once all of them have been reached. */
+static void track_lag(struct import *im, double asked_s, uint64_t lag)
+{
+    bool is_reached = lag != UINT64_MAX;
+    EACH_FEED (f, im) {
+        is_reached &= !f->has_slots || f->follower->applied >= f->goal;
+    }
+    if (is_reached) im->equal_s = lag == 0 ? asked_s : im->goal_s > 0 ? im->goal_s : im->equal_s;
+    if (!is_reached && lag != UINT64_MAX) return;
+    im->goal_s = is_reached ? asked_s : 0;
+    EACH_FEED (f, im) {
+        f->goal = is_reached ? f->end : 0;
+    }
+}
+
 /* In a cluster of Moon master_repl_offset may be that of the group's own replication, so the end of the backlog is taken. */
 uint64_t feeds_lag(struct import *im)
 {
     uint64_t lag = im->feeds.len > 0 ? 0 : UINT64_MAX;
+    double asked_s = cli_now_s();
     EACH_FEED (f, im) {
+        struct slot_set slots = follower_slots(f->follower);
+        if (!f->has_slots && slot_set_count(&slots) == 0) continue;
         struct bytes info =
             connect_feed(f) ? PEER_CALL(&f->peer, "INFO", "replication")->text : BYTES_LIT("");
         double first = fields_number(info, "repl_backlog_first_byte_offset");
@@ -152,6 +206,7 @@ uint64_t feeds_lag(struct import *im)
         if (first == 0 || f->follower->state != FOLLOWER_STREAMS) lag = UINT64_MAX;
         if (lag != UINT64_MAX && f->end > applied) lag += f->end - applied;
     }
+    track_lag(im, asked_s, lag);
     return lag;
 }
 
@@ -161,6 +216,7 @@ void feeds_describe(struct import *im, struct buf *out)
     EACH_FEED (f, im) {
         struct follower *w = f->follower;
         uint64_t applied = w->applied;
+        if (!f->has_slots) continue;
         (void)pthread_mutex_lock(&w->lock);
         buf_addf(out, "%s:%u %s %s %llu %lld %llu %s\n", f->host, f->peer.target.port,
                  slot_set_text(&w->slots).text, states[w->state], (unsigned long long)w->keys,

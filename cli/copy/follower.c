@@ -7,6 +7,7 @@
 #include "cli/copy/definitions.h"
 #include "cli/copy/indexes.h"
 #include "cli/copy/replay.h"
+#include "cli/copy/site.h"
 #include "shard/base/thread.h"
 #include "shard/base/xxh3.h"
 #include "shard/resp/parse.h"
@@ -14,6 +15,7 @@
 #define RETRY_S 0.2
 #define POLL_MS 20
 #define ACK_S 0.1
+#define PASS_S 5.0    /* How long a slot that has moved is awaited from another follower. */
 #define SILENT_S 70.0 /* A primary pings every ten seconds. */
 
 struct session {
@@ -29,6 +31,13 @@ struct session {
     struct arena args;
     size_t scanned, whole;
     bool in_multi;
+    struct tracker *tracker; /* NULL unless the follower is tracked. */
+    struct slot_set copying; /* The slots of the snapshot that is being read. */
+    struct slot_set gaps;    /* Those that it has told the target to be incomplete. */
+    uint64_t seen, stale;    /* Keys of the snapshot, and keys that only the target has. */
+    double reported_s;
+    uint64_t forked_at; /* The offset at which the stream of a promoted primary was entered. */
+    bool is_exact;      /* The sink has failed, but the target has exactly what precedes `place`. */
 };
 
 static const struct resp_limits limits = {
@@ -64,7 +73,7 @@ static bool is_stale(void *session, uint32_t db, struct bytes key)
 {
     const struct session *s = session;
     uint64_t hash = hash_of(db, key);
-    return slot_set_has(&s->f->slots, slot_of_key(key)) &&
+    return slot_set_has(&s->copying, slot_of_key(key)) &&
            (s->copied.len == 0 || bsearch(&hash, s->copied.data, COUNT_IN(uint64_t, &s->copied),
                                           sizeof hash, by_number) == NULL);
 }
@@ -74,12 +83,50 @@ static void keep_alive(void *snapshot)
     snapshot_keep_alive(snapshot);
 }
 
+static bool count_stale(void *session, uint32_t db, struct bytes key)
+{
+    ((struct session *)session)->stale += is_stale(session, db, key);
+    return false;
+}
+
+/* Tells the target which of this follower's slots are incomplete, if that has changed. */
+static void note_gaps(struct session *s, const struct slot_set *gaps)
+{
+    struct slot_set more = *gaps, fewer = s->gaps;
+    const struct slot_set *own = s->tracker != NULL ? &s->tracker->owned : &s->f->slots;
+    for (size_t i = 0; i < COUNT_OF(more.bits); i++) {
+        more.bits[i] &= ~s->gaps.bits[i];
+        fewer.bits[i] &= ~gaps->bits[i] & own->bits[i];
+    }
+    if (s->f->epoch == 0) return;
+    site_note_gaps(s->replay.sink, &more, true);
+    site_note_gaps(s->replay.sink, &fewer, false);
+    if (sink_is_ok(s->replay.sink)) s->gaps = *gaps;
+}
+
+static void take_key(struct session *s, const struct snapshot *from)
+{
+    const struct rdb_file *file = &from->file;
+    if (s->f->from_cluster && !slot_set_has(&s->copying, slot_of_key(file->key))) return;
+    if (s->f->overwrites)
+        buf_add(&s->copied, &(uint64_t){hash_of(file->db, file->key)}, sizeof(uint64_t));
+    sink_replace(s->replay.sink, from);
+    s->seen++;
+    if (++s->f->keys % 1024 == 0) snapshot_keep_alive(&s->snapshot);
+}
+
 static void take(struct session *s, enum rdb_what what, struct buf *args)
 {
     const struct rdb_file *file = &s->snapshot.file;
     struct wal_record u;
     if (what == RDB_FUNCTIONS) library_load(s->replay.sink, file->value);
     if (what == RDB_COMMANDS) indexes_load(s->replay.sink, file->value, s->f->overwrites);
+    if (what == RDB_KEY) take_key(s, &s->snapshot);
+    if (what == RDB_ABOUT && s->tracker != NULL && bytes_is(file->key, LANDMARK_OWNERS)) {
+        tracker_begin(s->tracker, file->value);
+        s->copying = s->tracker->live;
+        note_gaps(s, &s->tracker->owned);
+    }
     if (what == RDB_ABOUT && bytes_is(file->key, RECORD_FIELD) &&
         record_of_field(file->value, args, &u)) {
         /* The source may have made the index anew since the last copy, with other fields. */
@@ -88,34 +135,97 @@ static void take(struct session *s, enum rdb_what what, struct buf *args)
                                   (const struct bytes[]){BYTES_LIT("FT.DROPINDEX"), u.args[1]}, 2);
         replay_record(&s->replay, &u);
     }
-    if (what != RDB_KEY ||
-        (s->f->from_cluster && !slot_set_has(&s->f->slots, slot_of_key(file->key))))
-        return;
-    if (s->f->overwrites)
-        buf_add(&s->copied, &(uint64_t){hash_of(file->db, file->key)}, sizeof(uint64_t));
-    sink_replace(s->replay.sink, &s->snapshot);
-    if (++s->f->keys % 1024 == 0) snapshot_keep_alive(&s->snapshot);
 }
 
-/* Keys that the source no longer has go last, so the target is never emptied. */
-static bool copy(struct session *s)
+/* Keys that the source no longer has go last, so the target is never emptied. If they are the
+ * greater part of a full copy, the source may have lost them, so the target keeps its files. */
+static bool end_copy(struct session *s, bool is_whole, bool is_full)
 {
     struct sink *sink = s->replay.sink;
+    bool deletes = is_whole && s->f->overwrites && slot_set_count(&s->copying) > 0;
+    if (s->copied.len > 0)
+        qsort(s->copied.data, COUNT_IN(uint64_t, &s->copied), sizeof(uint64_t), by_number);
+    s->stale = 0;
+    if (deletes && is_full && s->f->epoch != 0) {
+        (void)sink_scan(sink, BYTES_LIT(""), count_stale, s);
+        deletes = s->stale > 0;
+    }
+    if (s->stale > s->seen) {
+        fprintf(stderr,
+                "%s lacks most keys that the target has of it: the target sets its files "
+                "aside first\n",
+                s->source.address);
+        site_set_aside(sink);
+    }
+    if (deletes) (void)sink_scan(sink, BYTES_LIT(""), is_stale, s);
+    s->f->overwrites = true;
+    s->seen = 0;
+    buf_free(&s->copied);
+    buf_init(&s->copied, MEM_CONN);
+    return sink_drain(sink) && is_whole;
+}
+
+static bool copy(struct session *s)
+{
     struct buf args = {.tag = MEM_CONN};
     enum rdb_what what = RDB_ABOUT;
     s->f->state = FOLLOWER_COPIES;
     s->f->keys = 0;
     s->place.id[0] = 0;
+    s->copying = s->tracker != NULL ? (struct slot_set){{0}} : s->f->slots;
+    if (s->tracker != NULL) tracker_begin(s->tracker, BYTES_LIT(""));
+    note_gaps(s, &s->copying);
     while (goes_on(s) && (what = snapshot_next(&s->snapshot)) != RDB_END)
         take(s, what, &args);
-    if (s->copied.len > 0)
-        qsort(s->copied.data, COUNT_IN(uint64_t, &s->copied), sizeof(uint64_t), by_number);
-    if (what == RDB_END && s->f->overwrites) (void)sink_scan(sink, BYTES_LIT(""), is_stale, s);
-    s->f->overwrites = true;
     buf_free(&args);
-    buf_free(&s->copied);
-    buf_init(&s->copied, MEM_CONN);
-    return sink_drain(sink) && what == RDB_END;
+    bool is_whole = end_copy(s, what == RDB_END, true);
+    if (is_whole && s->tracker == NULL) note_gaps(s, &(struct slot_set){{0}});
+    return is_whole;
+}
+
+/* Copies some slots on a second connection, while the stream waits. */
+static void copy_slots(struct session *s, const struct slot_set *slots)
+{
+    struct peer p = {.verb = "import", .target = s->source.target, .link.fd = -1};
+    struct snapshot part = {.peer = &p};
+    enum rdb_what what = RDB_BAD;
+    s->copying = (struct slot_set){{0}};
+    s->f->overwrites = true;
+    if (peer_connect(&p)) p.link.interrupted = &s->f->stops;
+    bool is_open = snapshot_open_slots(&part, &p, bytes_view(slots, sizeof *slots)) &&
+                   strcmp(part.place.id, s->place.id) == 0;
+    while (is_open && goes_on(s) && (what = snapshot_next(&part)) != RDB_END && what != RDB_BAD) {
+        if (what == RDB_KEY) take_key(s, &part);
+        if (what != RDB_ABOUT || !bytes_is(part.file.key, LANDMARK_OWNERS)) continue;
+        tracker_begin_copy(s->tracker, slots, part.file.value, part.place.offset);
+        s->copying = s->tracker->pending;
+    }
+    if (!end_copy(s, what == RDB_END, false)) {
+        tracker_undo_copy(s->tracker);
+        (void)peer_fail(&s->source, CLI_FAILED, NULL, "some slots could not be copied: %s", p.why);
+    }
+    snapshot_close(&part);
+    peer_close(&p);
+}
+
+/* Publishes the tracker's state, and copies the slots that it wants. */
+static void catch_up_slots(struct session *s)
+{
+    struct tracker *t = s->tracker;
+    struct slot_set gaps = t->owned;
+    tracker_reach(t, s->place.offset);
+    for (size_t i = 0; i < COUNT_OF(gaps.bits); i++)
+        gaps.bits[i] &= ~t->live.bits[i];
+    bool has_gaps = slot_set_count(&gaps) > 0;
+    (void)pthread_mutex_lock(&s->f->lock);
+    s->f->slots = t->owned;
+    (void)pthread_mutex_unlock(&s->f->lock);
+    if (has_gaps) s->f->state = FOLLOWER_COPIES;
+    note_gaps(s, &gaps);
+    if (!has_gaps) s->f->state = FOLLOWER_STREAMS;
+    if (!has_gaps || t->resume_at != 0) return;
+    gaps = tracker_next_copy(t);
+    if (slot_set_count(&gaps) > 0) copy_slots(s, &gaps);
 }
 
 /* ---- the stream */
@@ -137,21 +247,50 @@ static bool scan(struct session *s, struct bytes in)
     return true;
 }
 
+static void take_landmark(struct session *s, struct bytes text)
+{
+    if (fields_skip(&text, LANDMARK_POSITION)) {
+        tracker_take_position(s->tracker, text);
+    } else if (fields_skip(&text, LANDMARK_OWNERS) && sink_drain(s->replay.sink)) {
+        double end_s = cli_now_s() + PASS_S;
+        while (!tracker_take_owners(s->tracker, text, cli_now_s() > end_s || s->f->stops))
+            cli_sleep(0.002);
+    }
+}
+
 static void apply_whole(struct session *s, struct bytes in)
 {
     struct resp_parser parser = {.resume_at = 0};
     struct resp_request c;
     for (size_t at = 0; at < s->whole && resp_parse(&parser, &limits, &s->args, in.data + at,
                                                     s->whole - at, &c) == RESP_DONE;
-         at += c.wire_bytes)
+         at += c.wire_bytes) {
+        if (s->tracker != NULL) tracker_reach(s->tracker, s->place.offset + at);
+        if (s->tracker != NULL && c.argc == 2 && bytes_is(c.argv[0], "PING"))
+            take_landmark(s, c.argv[1]);
         if (c.argc > 0) replay_command(&s->replay, c.argv, c.argc);
+    }
     if (!sink_drain(s->replay.sink)) return;
     s->source.link.used += s->whole;
     s->place.offset += s->whole;
     s->place.db = s->replay.db;
     s->scanned -= s->whole;
     s->whole = 0;
-    s->f->applied = s->place.offset;
+}
+
+static void report_lag(struct session *s)
+{
+    double equal_s = *s->f->equal_s;
+    if (s->f->epoch == 0 || equal_s <= s->reported_s) return;
+    s->reported_s = equal_s;
+    EACH_LANE (l, s->replay.sink) {
+        sink_send_to(s->replay.sink, l, l->db,
+                     (const struct bytes[]){BYTES_LIT("SITE"), BYTES_LIT("REPORT"),
+                                            NUMBER((cli_now_s() - equal_s) * 1000)},
+                     3);
+    }
+    /* Nothing of the stream is in doubt, so a failure here needs no full copy. */
+    s->is_exact = !sink_drain(s->replay.sink);
 }
 
 static void stream(struct session *s)
@@ -163,17 +302,22 @@ static void stream(struct session *s)
     s->parser = (struct resp_parser){.resume_at = 0};
     s->scanned = s->whole = s->in_multi = 0;
     s->f->applied = s->place.offset;
-    s->f->state = FOLLOWER_STREAMS;
+    if (s->tracker == NULL) s->f->state = FOLLOWER_STREAMS;
     do {
         struct bytes in = bytes_view(l->in.data + l->used, l->in.len - l->used);
         if (in.len > s->scanned) heard_s = cli_now_s();
         if (scan(s, in) && s->whole > 0) apply_whole(s, in);
         arena_rewind(&s->args, empty);
+        /* After a fork, the owners come first. */
+        if (s->tracker != NULL && s->place.offset != s->forked_at && sink_is_ok(s->replay.sink))
+            catch_up_slots(s);
+        s->f->applied = s->place.offset;
         s->f->refused += s->replay.sink->refused;
         s->replay.sink->refused = 0;
         if (cli_now_s() - acked_s < ACK_S) continue;
         acked_s = cli_now_s();
         PEER_SEND(&s->source, BYTES_LIT("REPLCONF"), BYTES_LIT("ACK"), NUMBER(s->place.offset));
+        if (sink_is_ok(s->replay.sink)) report_lag(s);
         if (!peer_flush(&s->source) || is_redirected(s)) break;
         if (acked_s - heard_s > SILENT_S)
             (void)peer_fail(&s->source, CLI_TIMEOUT, NULL, "%s is silent", s->source.address);
@@ -193,6 +337,7 @@ static void open_links(struct session *s)
     sink->tick = keep_alive;
     sink->tick_ctx = &s->snapshot;
     s->snapshot = (struct snapshot){.peer = &s->source};
+    site_attach(sink, f->epoch);
     EACH_LANE (l, sink) { /* A node that has restarted has forgotten the mode. */
         sink_expect(sink,
                     SINK_CALL(sink, l, 0, BYTES_LIT("CONFIG"), BYTES_LIT("SET"),
@@ -219,19 +364,52 @@ static void tell(struct follower *f, enum cli_exit failure, const char *why)
     (void)pthread_mutex_unlock(&f->lock);
 }
 
+/* Returns false if another site has taken the source's address, or it has lost its WAL. */
+static bool is_same_source(struct session *s)
+{
+    if (strcmp(s->f->source_name, SITE_UNNAMED) == 0) return true;
+    struct site now = site_of(&s->source);
+    return s->source.failure != CLI_OK || site_names_match(now.name, s->f->source_name) ||
+           peer_fail(
+               &s->source, CLI_REFUSED, NULL,
+               "%s no longer has the data that the target is a copy of. The target keeps its "
+               "keys: promote it with `moonctl import cutover --force`, or give --replace-live",
+               s->source.address);
+}
+
+/* Moves the place into the stream of a primary that was promoted in the followed group. */
+static void cross_fork(struct session *s)
+{
+    const struct resp_value *reply = PEER_TRY(&s->source, "SITE", "FORK");
+    if (reply->type != RESP_BULK || reply->text.len != sizeof(struct landmark_fork)) return;
+    struct landmark_fork *fork = mem_alloc(MEM_CONN, sizeof *fork);
+    memcpy(fork, reply->text.data, sizeof *fork);
+    if (memcmp(fork->psync_id, s->place.id, sizeof fork->psync_id) != 0 &&
+        tracker_take_fork(s->tracker, fork)) {
+        s->place = (struct stream_place){.offset = fork->psync_offset};
+        memcpy(s->place.id, fork->psync_id, sizeof fork->psync_id);
+        s->forked_at = s->place.offset;
+    }
+    mem_free(MEM_CONN, fork, sizeof *fork);
+    peer_forget(&s->source);
+}
+
 /* Returns whether another try can help. What the target has of a batch that failed is unknown, so a full copy follows that. */
 static bool run_session(struct session *s)
 {
     open_links(s);
     struct sink *sink = s->replay.sink;
-    bool readable = true;
+    bool readable = !goes_on(s) || is_same_source(s);
+    s->is_exact = false;
+    if (goes_on(s) && s->tracker != NULL && s->place.id[0] != 0) cross_fork(s);
     if (goes_on(s) && snapshot_open(&s->snapshot, &s->source, &s->place)) {
         tell(s->f, CLI_OK, "");
+        if (s->snapshot.is_full) s->forked_at = UINT64_MAX;
         bool whole = !s->snapshot.is_full || copy(s);
         readable = s->snapshot.in.rc == RC_OK || s->snapshot.in.rc == RC_IO;
         if (whole) s->place = s->snapshot.place;
         if (whole) stream(s);
-        if (!sink_is_ok(sink)) s->place.id[0] = 0;
+        if (!sink_is_ok(sink) && !s->is_exact) s->place.id[0] = 0;
     }
     const struct peer *failed = sink_is_ok(sink) ? &s->source : &sink->entry;
     bool again = sink_is_ok(sink) ? readable && failed->failure != CLI_AUTH : sink->may_pass;
@@ -246,17 +424,26 @@ static bool run_session(struct session *s)
 static void *follow(void *follower)
 {
     struct follower *f = follower;
-    struct session s = {
-        .f = f,
-        .source = PEER("import"),
-        .copied.tag = MEM_CONN,
-        .replay = {.slots = f->slots, .from_cluster = f->from_cluster, .from_moon = f->from_moon}};
-    replay_init(&s.replay);
-    arena_init(&s.args);
-    while (!f->stops && run_session(&s) && !f->stops)
+    struct session *s = mem_zalloc(MEM_CONN, sizeof *s);
+    s->f = f;
+    s->source = PEER("import");
+    s->copied.tag = MEM_CONN;
+    s->tracker = f->is_tracked ? mem_zalloc(MEM_CONN, sizeof *s->tracker) : NULL;
+    s->replay = (struct replay){.slots = f->slots,
+                                .from_cluster = f->from_cluster,
+                                .from_moon = f->from_moon,
+                                .tracker = s->tracker};
+    replay_init(&s->replay);
+    arena_init(&s->args);
+    while (!f->stops && run_session(s) && !f->stops)
         cli_sleep(RETRY_S);
-    arena_free(&s.args);
-    replay_free(&s.replay);
+    arena_free(&s->args);
+    replay_free(&s->replay);
+    if (s->tracker != NULL) {
+        tracker_end(s->tracker);
+        mem_free(MEM_CONN, s->tracker, sizeof *s->tracker);
+    }
+    mem_free(MEM_CONN, s, sizeof *s);
     return NULL;
 }
 
@@ -274,6 +461,14 @@ bool follower_start(struct follower *f, const struct target *from)
     (void)pthread_mutex_init(&f->lock, NULL);
     follower_redirect(f, from);
     return thread_start("follower", follow, f, &f->thread) == 0;
+}
+
+struct slot_set follower_slots(struct follower *f)
+{
+    (void)pthread_mutex_lock(&f->lock);
+    struct slot_set slots = f->slots;
+    (void)pthread_mutex_unlock(&f->lock);
+    return slots;
 }
 
 void follower_stop(struct follower *f)

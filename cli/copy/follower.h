@@ -10,11 +10,15 @@
 enum follower_state { FOLLOWER_CONNECTS, FOLLOWER_COPIES, FOLLOWER_STREAMS, FOLLOWER_FAILED };
 struct follower {
     /* Fixed when it starts. */
-    struct slot_set slots;
+    bool is_tracked; /* The stream says which slots it has (tracker.h). */
+    uint64_t epoch;  /* Of the standby, or 0 if it keeps no roles. */
+    const char *source_name;
+    const _Atomic double *equal_s; /* The target has all that the source had at this time. */
     bool from_cluster, from_moon, skips_refused;
     bool overwrites; /* The target may have keys of these slots. */
 
-    pthread_mutex_t lock; /* of the next five */
+    pthread_mutex_t lock; /* of the next six */
+    struct slot_set slots;
     struct target from, to;
     char host[256], why[600]; /* `why` is empty while all is well */
     enum cli_exit failure;
@@ -29,6 +33,7 @@ struct follower {
 MUST_CHECK bool follower_start(struct follower *f, const struct target *from);
 void follower_redirect(struct follower *f,
                        const struct target *from); /* if its primary is another one now */
-void follower_stop(struct follower *f);            /* It first sends what it has received. */
+struct slot_set follower_slots(struct follower *f);
+void follower_stop(struct follower *f); /* It first sends what it has received. */
 
 #endif

@@ -10,11 +10,13 @@
 #include "cli/output.h"
 #include "shard/base/num.h"
 #include "shard/base/rng.h"
+#include "shard/base/xxh3.h"
 
 #define USAGE "moonctl import follow|status|cutover [SOURCE] [OPTION…]"
 #define NEXT_USAGE "`moonctl import --help` shows the form."
 #define LOOK_S 0.5
 #define CONFIRM_S 5.0
+#define USERS_S 2.0
 #define NEAR_BYTES (1u << 20)
 enum action { FOLLOW, STATUS, CUTOVER };
 
@@ -68,6 +70,8 @@ struct following {
     struct import *im;
     struct buf members; /* struct address: of the target, should its first address go */
     bool was_near;
+    double users_s;
+    uint64_t users_told; /* A hash of the last warnings about users. */
 };
 
 static void answer(struct import *im, struct bytes number, int code, struct bytes text)
@@ -147,6 +151,20 @@ static enum cli_exit tell_troubles(struct import *im, uint64_t *keys_out)
     return code;
 }
 
+static void copy_users(struct following *w)
+{
+    struct import *im = w->im;
+    struct buf said = {.tag = MEM_CONN};
+    if (!im->from_moon || im->epoch == 0 || cli_now_s() < w->users_s) return;
+    w->users_s = cli_now_s() + USERS_S;
+    struct peer *source = feeds_reach_source(im);
+    if (source != NULL) site_copy_users(source, &im->target, im->epoch, &im->users, &said);
+    if (said.len > 0 && xxh3(buf_bytes(&said)) != w->users_told)
+        fprintf(stderr, "%.*s", BYTES_ARG(buf_bytes(&said)));
+    w->users_told = xxh3(buf_bytes(&said));
+    buf_free(&said);
+}
+
 /* Returns whether the import is over. */
 static bool look(struct following *w, bool compares_all, enum cli_exit *code_out)
 {
@@ -157,6 +175,7 @@ static bool look(struct following *w, bool compares_all, enum cli_exit *code_out
     uint64_t lag = feeds_lag(im);
     *code_out = tell_troubles(im, &keys);
     if (*code_out != CLI_OK) return true;
+    if (lag != UINT64_MAX) copy_users(w);
     if (lag == UINT64_MAX)
         cli_progress("%llu keys copied", (unsigned long long)keys);
     else
@@ -173,11 +192,35 @@ static bool look(struct following *w, bool compares_all, enum cli_exit *code_out
     return im->cuts_over;
 }
 
+/* Makes the target the source's standby, unless its role has changed since the survey. */
+static enum cli_exit make_standby(struct import *im)
+{
+    struct buf said = {.tag = MEM_CONN};
+    char epoch[24];
+    snprintf(epoch, sizeof epoch, "%llu", (unsigned long long)im->to.epoch);
+    bool ok = SITE_CHANGE(&im->target, &said, "FOLLOW", epoch, im->from.name,
+                          im->is_way_back ? "CLOSED" : NULL);
+    enum cli_exit code =
+        ok ? CLI_OK : cli_fail(CLI_REFUSED, NULL, "import: %.*s", BYTES_ARG(buf_bytes(&said)));
+    buf_free(&said);
+    im->epoch = im->to.epoch + 1;
+    if (!ok || !im->sets_aside) return code;
+    struct sink *sink = sink_open(&im->target);
+    site_attach(sink, im->epoch);
+    site_set_aside(sink);
+    code = peer_check(&sink->entry);
+    sink_close(sink);
+    if (code == CLI_OK) puts("the target has set its files aside: `moonctl data list` shows them");
+    return code;
+}
+
 static enum cli_exit follow(struct import *im, bool compares_all)
 {
     struct following w = {.im = im, .members.tag = MEM_CONN};
-    enum cli_exit code = CLI_OK;
+    enum cli_exit code = im->to.is_kept ? make_standby(im) : CLI_OK;
     bool over = false;
+    if (code != CLI_OK) return code;
+    if (im->is_tracked) (void)PEER_TRY(&im->source, "SITE", "FOLLOWED");
     if (!import_set_mode(&im->target, "yes"))
         return cli_fail(CLI_REFUSED, NULL,
                         "import: CONFIG SET import-mode fails on a node of the target");
@@ -194,6 +237,11 @@ static enum cli_exit follow(struct import *im, bool compares_all)
     buf_free(&w.members);
     if (over && im->feeds.len == 0) return code;
     feeds_stop(im);
+    if (over && im->epoch != 0 && peer_connect(&im->target) &&
+        site_of(&im->target).epoch > im->epoch)
+        return cli_fail(
+            CLI_REFUSED, NULL,
+            "import: ended, because the target is no longer the standby of this import");
     return cli_fail(
         over ? code : CLI_FAILED,
         "`moonctl import follow … --replace` begins again; `moonctl import cutover --force` lets "
@@ -274,7 +322,14 @@ static enum cli_exit ask_follower(struct import_args *a, enum action action)
     enum cli_exit code = request(
         &a->im.target, word,
         a->im.target.target.timeout_s > 0 ? a->im.target.target.timeout_s / 2 : CONFIRM_S, &said);
-    if (code == CLI_NOT_FOUND && has_listener(&a->im.target))
+    bool is_silent = code == CLI_NOT_FOUND && has_listener(&a->im.target);
+    /* The subscription has made this connection unfit for other commands. */
+    if (code == CLI_NOT_FOUND && a->forces && peer_connect(&a->im.target))
+        a->im.to = site_of(&a->im.target);
+    if (is_silent && a->im.to.is_standby)
+        fputs("the moonctl that follows does not answer; what it may still write is refused\n",
+              stderr);
+    else if (is_silent)
         return cli_fail(action == STATUS ? CLI_UNHEALTHY : CLI_REFUSED,
                         "If the source is lost, kill that moonctl; then `cutover --force`.",
                         "import: the moonctl that follows does not answer, and may still write: is "
@@ -334,13 +389,15 @@ static enum cli_exit run(struct import_args *a, enum action action)
 enum cli_exit cli_import(int argc, char **argv)
 {
     static struct import_args a; /* too much for a stack */
-    a.im =
-        (struct import){.source = PEER("import"), .target = PEER("import"), .feeds.tag = MEM_CONN};
+    a.im = (struct import){.source = PEER("import"),
+                           .target = PEER("import"),
+                           .feeds.tag = MEM_CONN,
+                           .users.tag = MEM_CONN};
     struct target *from = &a.im.source.target;
     // clang-format off
     const struct args_option options[] = {
         {.name = "replace", .kind = ARGS_FLAG, .target = &a.im.replaces, .help = "follow: the target has the keys of an earlier import, which give way"},
-        {.name = "replace-live", .kind = ARGS_FLAG, .target = &a.im.replaces_live, .help = "follow: the target has keys of its own, which are lost"},
+        {.name = "replace-live", .kind = ARGS_FLAG, .target = &a.im.replaces_live, .help = "follow: the target has keys of its own; it sets its files aside"},
         {.name = "skip-refused", .kind = ARGS_FLAG, .target = &a.im.skips_refused, .help = "follow: count and skip what Moon cannot take"},
         {.name = "cutover", .kind = ARGS_FLAG, .target = &a.im.cuts_over, .help = "follow: cut over as soon as the target has caught up"},
         {.name = "compare-all", .kind = ARGS_FLAG, .target = &a.compares_all, .help = "cutover: compare every key, not a sample, while writes wait"},
@@ -371,5 +428,6 @@ enum cli_exit cli_import(int argc, char **argv)
     peer_close(&a.im.source);
     peer_close(&a.im.target);
     buf_free(&a.im.feeds);
+    buf_free(&a.im.users);
     return code;
 }

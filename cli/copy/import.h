@@ -3,6 +3,7 @@
 #define MOON_CLI_COPY_IMPORT_H
 
 #include "cli/copy/follower.h"
+#include "cli/copy/site.h"
 
 #define IMPORT_CHANNEL "moonctl:import" /* on the target: requests to the moonctl that follows */
 #define IMPORT_ANSWERS "moonctl:import:answers"
@@ -10,7 +11,9 @@
 struct feed { /* a primary of the source that has slots */
     struct follower *follower;
     struct peer peer; /* for questions */
-    char host[256];
+    char host[256], id[41];
+    bool has_slots;
+    uint64_t goal;  /* The end of its stream at the time import.goal_s. */
     uint64_t end;   /* of its stream, when it was last asked */
     char told[600]; /* the follower's last trouble that was printed */
 };
@@ -18,6 +21,14 @@ struct import {
     struct peer source, target;
     bool replaces, replaces_live, skips_refused, cuts_over;
     bool from_cluster, from_moon;
+    bool is_tracked;  /* The source's streams say how its slots move (tracker.h). */
+    bool is_way_back; /* The source was promoted as the standby of the target. */
+    bool sets_aside;  /* The target's keys are not a copy of the source's. */
+    struct site from, to;
+    uint64_t epoch; /* Of the target while this import follows, or 0 if it keeps no roles. */
+    _Atomic double equal_s; /* The target has all that the source had at this time. */
+    double goal_s;
+    struct buf users;       /* The names of those that were copied. */
     struct buf feeds;       /* pointers to struct feed */
     struct slot_set copied; /* slots of which the target may have keys */
     uint64_t refused;       /* by followers that have ended */
@@ -33,6 +44,7 @@ enum cli_exit import_survey(struct import *im);
 /* ---- feeds.c */
 /* Reads the source's topology, and starts, redirects and ends followers. Returns whether none had to be started or ended. */
 bool feeds_follow_topology(struct import *im);
+struct peer *feeds_reach_source(struct import *im); /* Returns any node of it, or NULL. */
 void feeds_stop(struct import *im);
 /* Bytes of the source's streams that the target lacks. UINT64_MAX: a primary is not being followed at the moment. */
 uint64_t feeds_lag(struct import *im);

@@ -42,7 +42,16 @@ void replay_free(struct replay *r)
 
 static bool is_wanted(const struct replay *r, struct bytes key)
 {
-    return !r->from_cluster || slot_set_has(&r->slots, slot_of_key(key));
+    if (r->tracker == NULL) return !r->from_cluster || slot_set_has(&r->slots, slot_of_key(key));
+    uint16_t slot = slot_of_key(key);
+    slot_set_add(&r->tracker->touched, slot);
+    return slot_set_has(&r->tracker->live, slot);
+}
+
+/* Notes a change that no copy of single slots could undo. */
+static void note_wide(const struct replay *r)
+{
+    if (r->tracker != NULL) r->tracker->wide_flows = UINT64_MAX;
 }
 
 /* ---- WAL records */
@@ -107,6 +116,7 @@ void replay_record(struct replay *r, const struct wal_record *u)
 {
     if (u->engine == 0 && u->argc > 0 && is_wanted(r, u->args[0])) sink_apply(r->sink, u);
     if (definition_name(u, (char[40]){0}).data == NULL || !sink_drain(r->sink)) return;
+    note_wide(r);
     if (u->engine == ENGINE_SEARCH && u->kind == SEARCH_INDEX)
         define_index(r, u);
     else
@@ -282,6 +292,7 @@ static bool is_of_source(void *replay, uint32_t db, struct bytes key)
 static void flush(struct replay *r, const struct bytes *argv, uint32_t argc)
 {
     if (r->from_cluster) {
+        note_wide(r);
         (void)sink_scan(r->sink, BYTES_LIT(""), is_of_source, r);
         return;
     }
@@ -319,6 +330,7 @@ void replay_command(struct replay *r, const struct bytes *argv, uint32_t argc)
     uint64_t db;
     if (is_script && bytes_is(second, NOT_MOON_SCRIPT)) return;
     if (is_script && bytes_is(second, TRY_SCRIPT) && bytes_is(argv[3], "FUNCTION")) {
+        note_wide(r);
         (void)definition_call(r->sink, 0, argv + 3, argc - 3);
     } else if (is_script && bytes_is(second, TRY_SCRIPT)) {
         send_with_keys(r, argv + 3, argc - 3);
@@ -329,6 +341,7 @@ void replay_command(struct replay *r, const struct bytes *argv, uint32_t argc)
     } else if (bytes_is(argv[0], "FLUSHALL") || bytes_is(argv[0], "FLUSHDB")) {
         flush(r, argv, argc);
     } else if (bytes_is(argv[0], "FUNCTION")) {
+        note_wide(r);
         (void)definition_call(r->sink, 0, argv, argc);
     } else if (!is_dropped(r, argv[0]) && !indexes_replay(r->sink, r->db, argv, argc)) {
         send_with_keys(r, argv, argc);

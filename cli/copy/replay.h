@@ -4,6 +4,7 @@
 #define MOON_CLI_COPY_REPLAY_H
 
 #include "cli/copy/sink.h"
+#include "cli/copy/tracker.h"
 
 struct replay {
     /* Set by the caller. */
@@ -12,6 +13,7 @@ struct replay {
         slots; /* of the source. Commands about others belong to a move, and are dropped. */
     bool from_cluster, from_moon;
     uint32_t db;
+    struct tracker *tracker; /* If set, its live slots count instead of `slots`. */
 
     struct buf shapes, indexes, keys, args;
 };

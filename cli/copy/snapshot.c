@@ -84,8 +84,8 @@ static bool ask(struct snapshot *s, const struct stream_place *from)
     struct peer *p = s->peer;
     char line[LINE_BYTES], next[NUM_I64_TEXT_MAX];
     bool known = from != NULL && from->id[0] != 0;
-    (void)PEER_TRY(p, "REPLCONF", "capa", "eof", "capa", "psync2", "capa",
-                   "moon");                            /* A server need not know an option. */
+    (void)PEER_TRY(p, "REPLCONF", "capa", "eof", "capa", "psync2", "capa", "moon", "capa",
+                   "moon-landmarks");                  /* A server need not know an option. */
     (void)PEER_TRY(p, "REPLCONF", "version", "9.0.0"); /* Valkey chooses its format by it. */
     if (from == NULL) (void)PEER_CALL(p, "REPLCONF", "rdb-only", "1");
     snprintf(next, sizeof next, "%lld", known ? (long long)from->offset + 1 : -1LL);
@@ -128,6 +128,13 @@ bool snapshot_open(struct snapshot *s, struct peer *p, const struct stream_place
     s->in.more = read_more;
     s->in.sums = true;
     return rdb_open(&s->file, &s->in) || refuse(s);
+}
+
+bool snapshot_open_slots(struct snapshot *s, struct peer *p, struct bytes bitmap)
+{
+    PEER_SEND(p, BYTES_LIT("REPLCONF"), BYTES_LIT("moon-slots"), bitmap);
+    (void)peer_expect(p, peer_read(p));
+    return snapshot_open(s, p, NULL);
 }
 
 void snapshot_close(struct snapshot *s)

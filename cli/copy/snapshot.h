@@ -31,6 +31,8 @@ struct snapshot {
 /* `from` NULL asks for the file alone. Otherwise the commands follow it, or follow `from` if the server still has that. */
 MUST_CHECK bool snapshot_open(struct snapshot *s, struct peer *p, const struct stream_place *from);
 MUST_CHECK enum rdb_what snapshot_next(struct snapshot *s);
+/* Asks a Moon for a file with the keys of these slots alone. */
+MUST_CHECK bool snapshot_open_slots(struct snapshot *s, struct peer *p, struct bytes bitmap);
 void snapshot_close(struct snapshot *s);
 /* Replaces *out by what RESTORE takes for the last value. */
 void snapshot_payload(const struct snapshot *s, struct buf *out);

@@ -181,7 +181,10 @@ static uint64_t print_left_behind(struct survey *s)
     struct peer *p = &s->im->source;
     uint64_t keys = 0;
     puts("These do not come along:\n  settings, the script cache and messages of channels");
-    print_names("  the users", PEER_TRY(p, "ACL", "USERS"), "default");
+    if (s->im->from_moon && s->im->to.is_kept)
+        puts("  the user default, and the one with which moonctl logs in to the target");
+    else
+        print_names("  the users", PEER_TRY(p, "ACL", "USERS"), "default");
     if (!s->im->from_moon) print_refused_indexes(s);
     if (!s->im->from_moon) keys += print_refused_libraries(s);
     if (s->im->from_moon && PEER_TRY(p, "TEMPORAL.RULES")->count > 0)
@@ -211,6 +214,22 @@ static bool is_a_copy(struct sink *target)
     return all;
 }
 
+/* Returns why the target may not give way to the source without --replace-live, or NULL. */
+static const char *objection(struct survey *s, uint64_t live)
+{
+    const struct site *from = &s->im->from, *to = &s->im->to;
+    bool is_peer = to->is_kept && site_names_match(to->peer, from->name);
+    if (to->is_standby)
+        return is_peer || live == 0 || strcmp(to->peer, SITE_UNNAMED) == 0
+                   ? NULL
+                   : "the target is a copy of other data than the source has now";
+    if (to->is_closed && is_peer && s->im->is_way_back) return NULL;
+    if (is_peer && (live > 0 || from->is_kept))
+        return "the target has taken over from this source, so its keys may be the only copy";
+    if (live == 0 || is_a_copy(s->target)) return NULL;
+    return "the target is not in import-mode, as after a cutover, so its keys may be the only copy";
+}
+
 static enum cli_exit judge(struct survey *s, size_t primaries)
 {
     struct import *im = s->im;
@@ -228,11 +247,12 @@ static enum cli_exit judge(struct survey *s, size_t primaries)
     if (live > 0 && !im->replaces)
         return cli_fail(CLI_REFUSED, "--replace makes it a copy of the source all the same.",
                         "import: the target has %s", keys_text(live).text);
-    if (live > 0 && !im->replaces_live && !is_a_copy(s->target))
+    const char *why = objection(s, live);
+    im->sets_aside = why != NULL && live > 0;
+    if (why != NULL && !im->replaces_live)
         return cli_fail(CLI_REFUSED,
-                        "If they are to be lost, give --replace-live, once and by hand.",
-                        "import: the target is not in import-mode, as after a cutover, so its "
-                        "keys may be the only copy");
+                        "If its keys are to be replaced, give --replace-live, once and by hand.",
+                        "import: %s", why);
     if (s->other_databases && s->target->members.cluster)
         return cli_fail(
             CLI_REFUSED, "Move those keys, or import into a single node.",
@@ -264,6 +284,13 @@ enum cli_exit import_survey(struct import *im)
     struct members list = members_read(&im->source, false);
     enum cli_exit code = peer_check(&im->source);
     size_t primaries = 0;
+    im->from = site_of(&im->source);
+    im->to = site_of(&im->target);
+    im->is_way_back = im->from.is_kept && im->to.is_kept && !im->from.is_standby &&
+                      !im->from.is_closed && site_names_match(im->from.peer, im->to.name);
+    im->is_tracked = list.cluster && im->from.is_kept;
+    if (code == CLI_OK) code = peer_check(&im->source);
+    if (code == CLI_OK) code = peer_check(&im->target);
     im->from_cluster = list.cluster;
     im->from_moon = PEER_TRY(&im->source, "COMMAND", "INFO", "CDC.READ")->count == 1 &&
                     !PEER_TRY(&im->source, "COMMAND", "INFO", "CDC.READ")->items[0].null;

@@ -158,6 +158,7 @@ void certificate_info(struct info_writer *w, const struct info_sums *t)
     int64_t left_s;
     (void)t;
     if (secure_seconds_left(&left_s)) info_i64(w, "tls_certificate_expires_in_seconds", left_s);
+    if (secure_ca_seconds_left(&left_s)) info_i64(w, "tls_ca_expires_in_seconds", left_s);
 }
 
 /* Redis forks to save; Moon does not. */

@@ -20,6 +20,7 @@
 #include "shard/script/script.h"
 
 _Atomic uint64_t cluster_map_version;
+void (*cluster_before_map)(const struct slotmap *map, uint16_t me);
 
 /* The newest slot map. The lock is held only to swap it or take a reference. */
 static struct {
@@ -37,6 +38,7 @@ void cluster__on_map(void *ctx, struct slotmap *map, uint16_t me)
         slotmap_release(map);
         return;
     }
+    if (cluster_before_map != NULL) cluster_before_map(map, me);
     (void)pthread_mutex_lock(&newest.lock);
     struct slotmap *old = newest.map;
     newest.map = map;

@@ -55,7 +55,11 @@ extern struct cluster_definitions {
  * that this node has. */
 const char *cluster_refuses_first_slots(const struct worker *w);
 
+/* If set, the control thread calls it with each slot map before any worker gets that. */
+extern void (*cluster_before_map)(const struct slotmap *map, uint16_t me);
+
 /* ---- Functions that worker 0 calls. */
+struct ctl *cluster_solo(void); /* Returns the Raft log of a node without cluster mode, or NULL. */
 /* cluster_post() queues work for the control thread, and returns false if the node is stopping.
  * The control thread sends the result back with cluster_answer(), whose `run` is then called on
  * worker 0. */

@@ -14,8 +14,6 @@ void cluster__tell_worker0(void);
 void cluster__take_answers(struct worker *w);
 /* Takes the newest slot map at the start of an event-loop iteration. */
 void cluster__begin_iteration(struct worker *w);
-/* For CLUSTER ENABLE, on worker 0. Returns the Raft log of a node without cluster mode, or NULL. */
-struct ctl *cluster__solo(void);
 /* Moves the Raft log from worker 0 to a new control thread. On false, why_out has the reason,
  * the log stays with the worker, and cluster mode is off again. */
 MUST_CHECK bool cluster__move_log_to_thread(struct worker *w, char *why_out, size_t why_bytes);

@@ -170,7 +170,7 @@ static void take_slots(struct worker *w, struct ctl *solo)
 static void begin(struct worker *w, struct everywhere *ask, void *arg)
 {
     struct enabling *e = arg;
-    if (config.cluster_enabled || under_way != NULL || cluster__solo() == NULL) {
+    if (config.cluster_enabled || under_way != NULL || cluster_solo() == NULL) {
         if (!config.cluster_enabled)
             (void)snprintf(e->error, sizeof e->error,
                            "Cluster mode is being enabled, or the node stops");
@@ -179,7 +179,7 @@ static void begin(struct worker *w, struct everywhere *ask, void *arg)
     }
     e->ask = ask;
     under_way = e;
-    take_slots(w, cluster__solo());
+    take_slots(w, cluster_solo());
 }
 
 static void reply(struct call *c, void *arg, const struct bytes *parts, uint32_t count)

@@ -291,7 +291,7 @@ static void data_is_loaded(struct loop_post *post, struct loop *l)
 
 static struct loop_post loaded = {.run = data_is_loaded};
 
-struct ctl *cluster__solo(void)
+struct ctl *cluster_solo(void)
 {
     return solo;
 }

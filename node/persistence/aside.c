@@ -6,6 +6,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -16,6 +17,7 @@
 #include "node/persistence/log_check.h"
 #include "node/worker.h"
 #include "shard/base/log.h"
+#include "shard/base/thread.h"
 #include "shard/base/rng.h"
 #include "shard/journal/copy.h"
 
@@ -50,6 +52,11 @@ static int is_visible(const struct dirent *entry)
     return entry->d_name[0] != '.';
 }
 
+static int newest_first(const void *a, const void *b)
+{
+    return strcmp(b, a);
+}
+
 static bool ends_with(const char *name, const char *end)
 {
     return strlen(name) >= strlen(end) && strcmp(name + strlen(name) - strlen(end), end) == 0;
@@ -73,17 +80,23 @@ static void remove_copy(const char *name)
 /* Counts the copies. With `tidies` it deletes unfinished ones, and the oldest of async failovers. */
 static void visit_copies(bool tidies)
 {
-    struct dirent **entries;
-    int count = scandir(path_of("", "").text, &entries, is_visible, alphasort), failovers = 0;
-    uint32_t others = 0;
-    for (int i = count; i-- > 0;) {
-        const char *name = entries[i]->d_name;
+    struct buf found = {.tag = MEM_NODE};
+    uint32_t others = 0, failovers = 0;
+    DIR *folder = opendir(path_of("", "").text);
+    for (struct dirent *e; folder != NULL && (e = readdir(folder)) != NULL;) {
+        char name[NAME_MAX + 1] = "";
+        (void)snprintf(name, sizeof name, "%s", e->d_name);
+        if (is_visible(e)) buf_add(&found, name, sizeof name);
+    }
+    if (folder != NULL) (void)closedir(folder);
+    if (found.len > 0) qsort(found.data, found.len / (NAME_MAX + 1), NAME_MAX + 1, newest_first);
+    for (size_t at = 0; at < found.len; at += NAME_MAX + 1) {
+        const char *name = (const char *)found.data + at;
         bool unfinished = ends_with(name, UNFINISHED), failover = ends_with(name, "-failover");
         others += !unfinished && !failover;
         if (tidies && (unfinished || (failover && ++failovers > FAILOVERS_KEPT))) remove_copy(name);
-        free(entries[i]);
     }
-    if (count >= 0) free(entries);
+    buf_free(&found);
     copies = others;
 }
 
@@ -212,16 +225,13 @@ static void *run_job(void *arg)
 
 bool aside_advance(struct aside_job *job, enum aside_kind kind, const struct lineage *lineage)
 {
-    pthread_t thread;
     if (job->stage != ASIDE_IDLE || now_ms() < job->retry_at_ms || node.stopping)
         return job->stage == ASIDE_DONE;
     job->kind = kind;
     if (lineage != NULL) job->lineage = *lineage;
     job->stage = ASIDE_RUNS;
     jobs++;
-    if (pthread_create(&thread, NULL, run_job, job) == 0) {
-        (void)pthread_detach(thread);
-    } else {
+    if (thread_start("aside", run_job, job, NULL) != 0) {
         jobs--;
         job->stage = ASIDE_IDLE;
     }

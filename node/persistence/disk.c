@@ -14,6 +14,7 @@
 /* Each shard's share of the reserve beyond the data: segments for deletions and the checkpoint. */
 #define SPARE_BYTES (16 * SEGMENT_BYTES_MIN)
 #define RESERVE_SHARE_MAX 3u /* The reserve is at most one part in so many of the disk. */
+#define SEGMENTS_AHEAD 4u    /* Writes end this early, because the reserve grows with the data. */
 #define RETRY_MS 2000
 #define LOOK_EVERY 5u /* The seconds between two counts of the files that are set aside. */
 
@@ -27,12 +28,17 @@ static uint64_t least(uint64_t a, uint64_t b)
     return a < b ? a : b;
 }
 
-/* A checkpoint has about the size of the data, and it is of use only if the WAL is larger. */
-static uint64_t checkpoint_bytes(void)
+static uint64_t wal_bytes(void)
 {
     struct checkpoint_facts facts;
     checkpoint_facts(&facts);
-    return least(mem_live_bytes(MEM_DATA), facts.bytes);
+    return facts.bytes;
+}
+
+/* A checkpoint has about the size of the data, and it is of use only if the WAL is larger. */
+static uint64_t checkpoint_bytes(void)
+{
+    return least(mem_live_bytes(MEM_DATA), wal_bytes());
 }
 
 /* Returns false if the file system does not state its size. */
@@ -52,15 +58,28 @@ static bool is_low(void)
     return (atomic_load(&node.role_limits) & ROLE_DISK_LOW) != 0;
 }
 
+/* If other files have taken the reserve, no checkpoint helps, and the WAL takes what is left. That
+ * lasts until there is room again. */
+static bool is_reserve_lost(const struct space *s)
+{
+    static atomic_bool is_lost;
+    if (s->free > s->reserve + s->total / 8)
+        is_lost = false;
+    else if (!is_low() && s->free < s->reserve && wal_bytes() < s->total / 3 * 2)
+        is_lost = true;
+    return is_lost;
+}
+
 /* Segments shrink as the disk fills, so that those prepared ahead do not take the reserve. */
 uint32_t disk_fit_segment(uint32_t bytes, bool of_checkpoint)
 {
     struct space s;
     if (!measure(&s)) return bytes;
+    if (!of_checkpoint && is_reserve_lost(&s)) return bytes;
     uint64_t room = of_checkpoint ? s.free : s.free - least(s.free, s.reserve);
     while (bytes / 2 >= SEGMENT_BYTES_MIN && bytes > room / 4 / node.shards)
         bytes /= 2;
-    if (of_checkpoint || bytes <= room) return bytes;
+    if (of_checkpoint || (uint64_t)bytes * SEGMENTS_AHEAD <= room) return bytes;
     if ((atomic_fetch_or(&node.role_limits, ROLE_DISK_LOW) & ROLE_DISK_LOW) == 0)
         log_warning("disk",
                     "only %.1f{mb} MB of the disk are free, which are kept for a checkpoint: "
@@ -96,7 +115,8 @@ static void cron(struct worker *w, int64_t now_ms)
     total_bytes = s.total;
     reserve_bytes = s.reserve;
     if (!is_low()) return;
-    if (w->shard.journal != NULL && s.free < s.reserve + s.reserve / 8) {
+    if (w->shard.journal != NULL &&
+        s.free < s.reserve + s.reserve / 8 + SEGMENTS_AHEAD * SEGMENT_BYTES_MIN) {
         make_room(w, &s, now_ms);
         return;
     }

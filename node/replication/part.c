@@ -36,18 +36,24 @@ void replication_wake(uint64_t workers, enum replication_wake why)
 
 /* Disconnects a client blocked in a write command such as BLPOP, because serving it would make
  * the replica write on its own. */
-static void release_writer(struct conn *c, void *ctx)
+static void release_writer(struct conn *c, void *error)
 {
     const struct request *rq = block_request(c);
-    (void)ctx;
-    if (rq != NULL && (rq->spec->flags & CMD_WRITE) && block_let_go(c, BYTES_LIT(WAIT_DEMOTED)))
+    if (rq != NULL && (rq->spec->flags & CMD_WRITE) && block_let_go(c, *(struct bytes *)error))
         conn_close_after_reply(c);
+}
+
+void role_release_writers(struct worker *w, const char *error)
+{
+    assert(worker_is_self(w));
+    struct bytes text = bytes_of(error);
+    worker_each_conn(w, release_writer, &text);
 }
 
 static void on_demoted(struct worker *w)
 {
     assert(worker_is_self(w));
-    worker_each_conn(w, release_writer, NULL);
+    role_release_writers(w, WAIT_DEMOTED);
     if (w->index != 0 || !config.cluster_enabled) return;
     /* Start a new PSYNC stream: changes that arrive by cluster replication are not added to the
      * old one. */
@@ -71,6 +77,7 @@ __attribute__((noinline)) static void see_to_due(struct worker *w)
     uint32_t due = atomic_exchange(due_of(w), 0);
     if (due & WAKE_DEMOTED) on_demoted(w);
     if (due & (WAKE_DEMOTED | WAKE_WAITERS)) wait_check(w);
+    if (due & WAKE_POSITIONS) role_site.begin_positions(w);
     if (due & WAKE_STAGING) staging_wake(w);
     if (due & WAKE_CONTROL) control_step(w);
     if (due & WAKE_REPLICAS) replicas_send(w);

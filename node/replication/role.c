@@ -14,6 +14,7 @@
 
 #define SOURCES_MAX 2u /* One source for PSYNC and one for cluster replication. */
 
+struct role_site role_site;
 static const struct role_source *_Atomic sources[SOURCES_MAX + 1]; /* NULL-terminated. */
 
 void role_set_limit(enum role_limit limit, bool on)
@@ -43,13 +44,16 @@ void role_set_replica(bool replica)
 /* ---- Refusing commands because of the node's role. */
 
 struct needs {
+    const struct conn *conn; /* NULL for a script. */
+    bool moves_slots;
     bool writes, grows, fresh_data, loaded_data;
 };
 
 static void add_needs(struct conn *c, const struct request *rq, void *ctx)
 {
     struct needs *n = ctx;
-    (void)c;
+    n->conn = c;
+    n->moves_slots = conn_is_peer(c) && (rq->spec->flags & CMD_ADMIN);
     n->writes |= (rq->spec->flags & CMD_WRITE) != 0;
     n->grows |= (rq->spec->flags & CMD_WRITE) && (rq->spec->flags & CMD_DENYOOM);
     n->fresh_data |= !(rq->spec->flags & CMD_STALE);
@@ -63,6 +67,9 @@ static const char *refusal(struct needs n)
     assert_slow(!worker_is_self(NULL));
     if (!node_loading()) role_set_limit(ROLE_STARTING, false);
     uint32_t limits = atomic_load(&node.role_limits);
+    const char *fence =
+        limits & ROLE_FENCED ? role_site.refuses(n.conn, n.writes && !n.moves_slots) : NULL;
+    if (fence != NULL) return fence;
     if (limits & ROLE_REPLICA) {
         if (n.writes && (replication_opts.read_only || worker_self()->map != NULL))
             return "READONLY You can't write against a read only replica.";

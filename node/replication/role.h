@@ -18,8 +18,18 @@ void role_set_replica(bool replica);
 void role_set_limit(enum role_limit limit, bool on);
 bool role_admits(struct conn *c, struct request *rq); /* Returns false after replying an error. */
 call_step role_refuses_call;
+/* Disconnects the worker's clients that are blocked in a write command, with this error. */
+void role_release_writers(struct worker *w, const char *error);
 /* Returns the error for a script with these needs, or NULL if it may run. */
 const char *role_script_refusal(bool writes, bool fresh_data);
+
+/* ---- The calls to node/site, which sets them before the workers start. */
+extern struct role_site {
+    const char *(*refuses)(const struct conn *c, bool writes);
+    void (*open_soon)(void);
+    void (*describe_snapshot)(struct buf *about);
+    part_step *begin_positions;
+} role_site;
 
 /* ---- The state that each kind of replication reports through its role_source. */
 

@@ -44,6 +44,14 @@ static void apply_import_mode(void)
     atomic_fetch_add(&node.shared.key_holds, holds ? 1 : UINT32_MAX);
 }
 
+/* Version 0.1.0 closed a site with this setting, and its manual says to open it so. */
+static void apply_min_replicas(void)
+{
+    role_count_replicas();
+    if (replication_opts.min_replicas == 0 && !worker_is_self(NULL) && !node_loading())
+        role_site.open_soon();
+}
+
 // clang-format off
 static const struct directive rows[] = {
     {.name = "replicaof", .type = CONFIG_LIST, .preset = "", START, FIXED, ALSO("slaveof"), .off = "no one", .parse = parse_replicaof, .print = print_replicaof},
@@ -66,7 +74,7 @@ static const struct directive rows[] = {
     BOOL("replica-announced", replication_opts.announced, "yes", LIVE),
     TEXT("replica-announce-ip", replication_opts.announce_ip, "", LIVE, ALSO("slave-announce-ip")),
     U32("replica-announce-port", replication_opts.announce_port, "0", 0, 65535, LIVE, ALSO("slave-announce-port")),
-    U32("min-replicas-to-write", replication_opts.min_replicas, "0", 0, INT32_MAX, LIVE, ALSO("min-slaves-to-write"), .applied = role_count_replicas),
+    U32("min-replicas-to-write", replication_opts.min_replicas, "0", 0, INT32_MAX, LIVE, ALSO("min-slaves-to-write"), .applied = apply_min_replicas),
     U32("min-replicas-max-lag", replication_opts.max_lag_s, "10", 0, INT32_MAX, LIVE, .applied = role_count_replicas, ALSO("min-slaves-max-lag")),
     BOOL("import-mode", replication_opts.import_mode, "no", LIVE, .applied = apply_import_mode),
     FLAG("replica-lazy-flush", "yes", ALSO("slave-lazy-flush")),

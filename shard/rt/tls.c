@@ -477,6 +477,37 @@ void tls_context_replace(struct tls_context *c, struct tls_context *fresh)
     tls_context_free(fresh);
 }
 
+static int64_t seconds_left(const X509 *certificate)
+{
+    int days = 0, seconds = 0;
+    (void)ASN1_TIME_diff(&days, &seconds, NULL, X509_get0_notAfter(certificate));
+    return (int64_t)days * 86400 + seconds;
+}
+
+/* The store may hold the old and the new certificate of a CA, and then the later one counts. */
+bool tls_ca_seconds_left(const struct tls_context *c, int64_t *out)
+{
+    X509 *own = SSL_CTX_get0_certificate(c->server);
+    STACK_OF(X509) *cas = X509_STORE_get1_all_certs(SSL_CTX_get_cert_store(c->server));
+    STACK_OF(X509) *chain = NULL;
+    bool found = false;
+    (void)SSL_CTX_get0_chain_certs(c->server, &chain);
+    X509 *top = sk_X509_num(chain) > 0 ? sk_X509_value(chain, sk_X509_num(chain) - 1) : own;
+    for (int i = 0; i < sk_X509_num(cas); i++) {
+        X509 *ca = sk_X509_value(cas, i);
+        if (X509_NAME_cmp(X509_get_subject_name(ca), X509_get_issuer_name(top)) != 0) continue;
+        if (!found || seconds_left(ca) > *out) *out = seconds_left(ca);
+        found = true;
+    }
+    for (int i = 0; i < sk_X509_num(chain); i++) {
+        int64_t left = seconds_left(sk_X509_value(chain, i));
+        if (!found || left < *out) *out = left;
+        found = true;
+    }
+    sk_X509_pop_free(cas, X509_free);
+    return found;
+}
+
 void tls_context_free(struct tls_context *c)
 {
     if (c == NULL) return;

@@ -51,6 +51,8 @@ bool tls_is_valid_now(const struct tls_context *c);
 uint64_t tls_files_version(const struct tls_files *files, const char *dh_params);
 /* Makes `c` what `fresh` is, and frees `fresh`. Other threads may be making sessions of `c`. */
 void tls_context_replace(struct tls_context *c, struct tls_context *fresh);
+/* Gets the same for the CAs that have signed it. Returns false if none of them is known. */
+bool tls_ca_seconds_left(const struct tls_context *c, int64_t *out);
 /* Sessions made of it live on. NULL is fine. */
 void tls_context_free(struct tls_context *c);
 

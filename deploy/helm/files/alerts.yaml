@@ -101,6 +101,42 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} was last backed up more than two days ago. See whether `moonctl backup` still runs."
+      - alert: MoonNeverBackedUp
+        expr: moon_backup_age_seconds == -1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has never been backed up. Run `moonctl backup create`."
+      - alert: MoonDiskNearlyFull
+        expr: moon_disk_free_bytes < 0.1 * moon_disk_total_bytes or moon_disk_low == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has little free disk, and refuses writes below its reserve. Enlarge the disk, or delete keys."
+      - alert: MoonFilesSetAside
+        expr: moon_aside_copies > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has set files aside that may hold lost writes. See `moonctl data list`."
+      - alert: MoonSecondSiteBehind
+        expr: moon_site_lag_seconds > 60 or moon_site_slots_incomplete > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} belongs to a second site that lags or is incomplete. See `moonctl import status`."
+      - alert: MoonChangeConsumerBehind
+        expr: moon_cdc_lag_seconds > 600 or moon_cdc_lag_bytes > 1e9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps changes for a consumer that lags. Restart it, or drop its slot."
+      - alert: MoonCAExpiring
+        expr: moon_tls_ca_expires_in_seconds < 30 * 86400
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a certificate whose CA ends within 30 days. Renew the CA and all certificates."
       - alert: MoonArchiveBehind
         # The nodes keep their WAL for an absent archiver for ten minutes, so this fires before there can be a gap.
         expr: moon_backup_archive_age_seconds > 300 and moon_backup_archive_age_seconds < 7 * 86400

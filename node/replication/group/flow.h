@@ -68,6 +68,12 @@ bool flow_marks_copying(const struct journal_record *u);
  * are paused. */
 void flow_restate(struct worker *w, struct journal *checkpoint);
 
+/* Returns the stream that this primary produces, or 0, and the end of the worker's flow. */
+uint64_t flow_own_position(const struct worker *w, uint64_t *offset_out);
+/* If set, it is called in a pause when this node begins a stream, with the state of its data. */
+struct flow_changes;
+extern void (*flow_on_fork)(const struct flow_changes *at);
+
 /* Resets the connection's replication options, for RESET. */
 void flow_reset_client(struct conn *c);
 

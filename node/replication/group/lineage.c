@@ -53,6 +53,7 @@ static bool holds_slots_of(uint32_t log, uint32_t logs, uint32_t shard)
 /* Returns the lineage of the shard's slots, and forgets the logs. */
 static struct lineage take_seen(uint32_t shard)
 {
+    assert(shard < node.shards);
     struct sighting_of_shard *s = &seen[shard];
     struct lineage all = {.flags = LINEAGE_BLANK};
     for (uint32_t log = 0, count = 0; log < s->logs; log++) {
@@ -86,6 +87,7 @@ static void read_marker(struct lineage *l, struct bytes arg, uint32_t log, uint3
 
 void flow__lineage_replay(uint32_t shard, const struct journal_record *u)
 {
+    assert(shard < node.shards && u->log < u->logs);
     struct sighting_of_shard *s = &seen[shard];
     if (s->logs != u->logs) {
         struct lineage before = take_seen(shard);

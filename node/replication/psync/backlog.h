@@ -25,8 +25,10 @@ struct replica {
     char host[ROLE_HOST_BYTES];
     uint32_t port;
     bool takes_eof, takes_psync2, is_moon, takes_words, rdb_only,
-        no_keys;   /* Options set by REPLCONF. */
-    bool old_sync; /* The replica used SYNC, so it never acknowledges. */
+        no_keys; /* Options set by REPLCONF. */
+    bool takes_landmarks;
+    uint8_t *only_slots; /* A bitmap of the slots that its snapshot holds, or NULL for all. */
+    bool old_sync;       /* The replica used SYNC, so it never acknowledges. */
     /* The reply to PSYNC, and the snapshot's length line, were sent. */
     bool told_offset, told_length;
     uint64_t copied;      /* Snapshot bytes sent. */
@@ -44,8 +46,9 @@ struct backlog {
     char id[REPL_ID_LEN + 1], previous_id[REPL_ID_LEN + 1];
     int64_t previous_end; /* -1 if there is no previous ID. */
     struct byte_window ring;
-    bool relays; /* The stream comes from a primary, and this node adds nothing to it. */
-    uint8_t db;  /* The database selected at the end of the stream. */
+    bool relays;        /* The stream comes from a primary, and this node adds nothing to it. */
+    bool has_landmarks; /* An import reads the stream, or is expected to (landmarks.h). */
+    uint8_t db;         /* The database selected at the end of the stream. */
     struct replica *replicas;
     int64_t used_ms; /* When the backlog was last in use, for repl-backlog-ttl. */
     uint64_t full_syncs, partial_syncs, partial_refusals;

@@ -65,6 +65,7 @@ void replicas_forget(struct conn *c)
     }
     c->part[CONN_PART(replication)] = NULL;
     c->on_sent = NULL;
+    if (r->only_slots != NULL) mem_free(MEM_CONN, r->only_slots, SLOT_COUNT / 8);
     mem_free(MEM_CONN, r, sizeof *r);
 }
 
@@ -108,6 +109,11 @@ static bool take_option(struct call *c, struct replica *r, struct bytes name, st
         r->takes_psync2 |= bytes_is(value, "psync2");
         r->is_moon |= bytes_is(value, "moon");
         r->takes_words |= bytes_is(value, "moon-words");
+        r->takes_landmarks |= bytes_is(value, "moon-landmarks");
+    } else if (bytes_is(name, "moon-slots") && value.len == SLOT_COUNT / 8) {
+        if (r->only_slots == NULL) r->only_slots = mem_alloc(MEM_CONN, value.len);
+        memcpy(r->only_slots, value.data, value.len);
+        r->rdb_only = true;
     } else if (bytes_is(name, "rdb-only")) {
         r->rdb_only = bytes_is(value, "1");
     } else if (bytes_is(name, "rdb-filter-only")) {
@@ -213,6 +219,7 @@ void replicas_run_sync(struct call *c)
     log_notice("replication", "replica %s{host}:%u{port}: %s{kind}", r->host, r->port,
                partial ? "partial resync" : "full sync");
     if (!partial) replication_wake(1, WAKE_CONTROL);
+    if (partial && r->takes_landmarks) replication_wake(UINT64_MAX, WAKE_POSITIONS);
     role_count_replicas();
     role_acknowledged();
 }

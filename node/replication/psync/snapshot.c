@@ -23,6 +23,7 @@ enum form {
     FORM_WHOLE,
     FORM_PORTABLE, /* Only what Redis 7 with its modules can load. */
     FORM_NO_KEYS,
+    FORM_SLOTS, /* Only the keys of some slots. No two replicas share it. */
 };
 /* Guarded by the backlog lock. Shards read, without it, the fields set when the snapshot begins. */
 static struct {
@@ -32,6 +33,7 @@ static struct {
      * buffered. */
     bool streams;
     enum form form;
+    uint8_t slots[SLOT_COUNT / 8];
     char mark[REPL_ID_LEN + 1];
     struct snap_out rdb; /* The standard RDB encoder, which save_piece() wraps. */
     _Atomic uint64_t left_out;
@@ -40,6 +42,7 @@ static struct {
 static enum form form_of(const struct replica *r)
 {
     if (r->no_keys) return FORM_NO_KEYS;
+    if (r->only_slots != NULL) return FORM_SLOTS;
     return r->is_moon || r->rdb_only ? FORM_WHOLE : FORM_PORTABLE;
 }
 
@@ -57,6 +60,10 @@ static struct replica *first_in(enum replica_state state)
 static bool wants(uint8_t db, const struct record *r)
 {
     if (snapshot.form == FORM_NO_KEYS || staging_owns(db)) return false;
+    if (snapshot.form == FORM_SLOTS) {
+        uint16_t slot = slot_of_key(record_key(r));
+        return snapshot.slots[slot / 8] >> slot % 8 & 1;
+    }
     if (snapshot.form == FORM_WHOLE || !record_is_engine(r)) return true;
     if (replication_opts.sends_modules && rdb_form_of(r) != NULL) return true;
     atomic_fetch_add(&snapshot.left_out, 1);
@@ -104,7 +111,7 @@ static bool on_begin(struct buf *about, struct snap_dump *formats)
 {
     assert(workers_are_paused());
     char db[NUM_I64_TEXT_MAX];
-    bool followed = false, with_words = true;
+    bool followed = false, with_landmarks = false, with_words = true;
     dispatch_flush_feed();
     backlog_lock();
     assert(snapshot.runs && snapshot.ring.end == 0 && first_in(REPLICA_COPIES) == NULL);
@@ -112,18 +119,23 @@ static bool on_begin(struct buf *about, struct snap_dump *formats)
     snapshot.form = first != NULL ? form_of(first) : FORM_NO_KEYS;
     snapshot.streams = first != NULL && first->takes_eof;
     rng_hex(snapshot.mark, REPL_ID_LEN);
+    if (snapshot.form == FORM_SLOTS)
+        memcpy(snapshot.slots, first->only_slots, sizeof snapshot.slots);
     for (struct replica *r = backlog.replicas; r != NULL; r = r->next) {
         if (r->state != REPLICA_WAITS || form_of(r) != snapshot.form ||
-            r->takes_eof != snapshot.streams)
+            r->takes_eof != snapshot.streams || (snapshot.form == FORM_SLOTS && r != first))
             continue;
         backlog_set_state(r, REPLICA_COPIES);
         r->sent = backlog.ring.end;
         r->heard_ms = replication_now_ms();
         followed |= !r->rdb_only;
         with_words &= r->takes_words;
+        with_landmarks |= r->takes_landmarks;
     }
     rdb_save_about(about, "repl-stream-db", bytes_view(db, num_format_u64(db, backlog.db)));
+    if (with_landmarks) role_site.describe_snapshot(about);
     backlog_unlock();
+    if (with_landmarks) replication_wake(UINT64_MAX, WAKE_POSITIONS);
     if (followed) feed_switch(true);
     snapshot.rdb = formats[0].out;
     for (uint32_t i = 0; i < node.shards; i++) {

@@ -1,0 +1,197 @@
+/* cli/copy/site.c: reads and changes the roles of sites, and copies users (see site.h). */
+#include "cli/copy/site.h"
+
+#include <stdio.h>
+
+#define SPREAD_S 5.0
+#define ASIDE_S 600.0
+
+struct site site_of(struct peer *p)
+{
+    const struct resp_value *reply = PEER_TRY(p, "SITE", "INFO");
+    struct site s = {.name = SITE_UNNAMED};
+    if (reply->type == RESP_ERROR && sink_error_is_final(reply->text)) return s;
+    if (reply->type == RESP_ERROR && strncmp((const char *)reply->text.data, "NOPERM", 6) != 0)
+        (void)peer_expect(p, reply);
+    struct bytes info = reply->text;
+    if (reply->type == RESP_ERROR || !bytes_is(fields_text(info, "site_supported"), "1")) return s;
+    s.is_kept = true;
+    s.is_standby = bytes_is(fields_text(info, "site_role"), "standby");
+    s.is_closed = bytes_is(fields_text(info, "site_closed"), "1");
+    s.epoch = (uint64_t)fields_number(info, "site_epoch");
+    snprintf(s.name, sizeof s.name, "%.*s", BYTES_ARG(fields_text(info, "site_name")));
+    snprintf(s.peer, sizeof s.peer, "%.*s", BYTES_ARG(fields_text(info, "site_peer")));
+    return s;
+}
+
+/* A single node that becomes a cluster loses the end of its name. */
+bool site_names_match(const char *a, const char *b)
+{
+    size_t len = strcspn(a, "-");
+    return strcmp(a, b) == 0 ||
+           (len == strcspn(b, "-") && strncmp(a, b, len) == 0 && (a[len] == 0 || b[len] == 0));
+}
+
+bool site_change(const struct peer *like, const char *const *words, struct buf *said)
+{
+    struct peer p = {.verb = like->verb, .target = like->target, .link.fd = -1};
+    (void)peer_connect(&p);
+    (void)peer_expect(&p, peer_try(&p, words));
+    uint64_t epoch = site_of(&p).epoch;
+    bool ok = p.failure == CLI_OK;
+    if (!ok) buf_addf(said, "SITE %s fails: %s\n", words[1], p.why);
+    struct members list = members_read(&p, false);
+    double end_s = cli_now_s() + SPREAD_S;
+    EACH_MEMBER (m, &list) {
+        while (ok && !m->failed && site_of(member_peer(m)).epoch < epoch &&
+               m->peer->failure == CLI_OK && cli_now_s() < end_s)
+            cli_sleep(0.005);
+    }
+    members_free(&list);
+    peer_close(&p);
+    return ok;
+}
+
+void site_tell_missing(const struct peer *like, struct buf *said)
+{
+    struct sink *s = sink_open(like);
+    struct slot_set gaps = {{0}};
+    double lag_s = 0;
+    bool is_known = true, is_standby = false;
+    EACH_LANE (l, s) {
+        struct bytes info = SINK_CALL(s, l, 0, BYTES_LIT("SITE"), BYTES_LIT("INFO"))->text;
+        struct slot_set some = slot_set_parse(fields_text(info, "site_gaps"), ',');
+        slot_set_unite(&gaps, &some);
+        is_standby |= bytes_is(fields_text(info, "site_role"), "standby");
+        is_known &= bytes_is(fields_text(info, "site_lag_known"), "1");
+        if (fields_number(info, "site_lag_seconds") > lag_s)
+            lag_s = fields_number(info, "site_lag_seconds");
+    }
+    if (slot_set_count(&gaps) > 0)
+        buf_addf(said,
+                 "WARNING: %u slots were being copied, and are incomplete: %s. Their keys may be "
+                 "missing or old\n",
+                 slot_set_count(&gaps), slot_set_text(&gaps).text);
+    if (is_standby && is_known)
+        buf_addf(said, "writes that the source took in the last %.0f s may be missing\n",
+                 lag_s + 1);
+    else if (is_standby)
+        buf_addf(said,
+                 "the target has not caught up since it started or began to follow, %.0f s ago: "
+                 "the source's writes from before that may be missing too\n",
+                 lag_s);
+    sink_close(s);
+}
+
+/* ---- The commands of an attached connection. */
+
+void site_attach(struct sink *s, uint64_t epoch)
+{
+    EACH_LANE (l, s) {
+        if (epoch == 0) break;
+        sink_expect(s, SINK_CALL(s, l, 0, BYTES_LIT("SITE"), BYTES_LIT("ATTACH"), NUMBER(epoch)),
+                    BYTES_LIT("this import"));
+    }
+}
+
+void site_note_gaps(struct sink *s, const struct slot_set *slots, bool are_gaps)
+{
+    if (slot_set_count(slots) == 0 || !sink_drain(s)) return;
+    sink_expect(s,
+                SINK_CALL(s, s->lanes, s->lanes->db, BYTES_LIT("SITE"), BYTES_LIT("GAPS"),
+                          bytes_of(are_gaps ? "ADD" : "REMOVE"), bytes_view(slots, sizeof *slots)),
+                BYTES_LIT("this import"));
+}
+
+void site_set_aside(struct sink *s)
+{
+    double end_s = cli_now_s() + ASIDE_S;
+    EACH_LANE (l, s) {
+        while (sink_drain(s)) {
+            const struct resp_value *done =
+                SINK_CALL(s, l, l->db, BYTES_LIT("SITE"), BYTES_LIT("ASIDE"));
+            sink_expect(s, done, BYTES_LIT("this import"));
+            if (done->integer == 1) break;
+            if (cli_now_s() > end_s || cli_interrupted)
+                (void)peer_fail(&s->entry, CLI_FAILED, "Its server log says why.",
+                                "%s has not set its files aside", l->peer->address);
+            if (s->tick != NULL) s->tick(s->tick_ctx);
+            cli_sleep(0.02);
+        }
+    }
+}
+
+/* ---- Users. ACL LIST has a line "user NAME RULE…" for each. */
+
+static struct bytes name_in(struct bytes line)
+{
+    (void)fields_cut(&line, ' ');
+    return fields_cut(&line, ' ');
+}
+
+static struct bytes line_of(const struct resp_value *list, struct bytes name)
+{
+    for (uint32_t i = 0; i < list->count; i++)
+        if (bytes_equal(name_in(list->items[i].text), name)) return list->items[i].text;
+    return BYTES_LIT("");
+}
+
+static bool set_user(struct peer *to, struct bytes line, struct buf *said)
+{
+    const struct bytes head[] = {BYTES_LIT("ACL"), BYTES_LIT("SETUSER"), name_in(line),
+                                 BYTES_LIT("reset")};
+    struct buf words = {.tag = MEM_CONN};
+    buf_add(&words, head, sizeof head);
+    for (uint32_t i = 0; line.len > 0; i++) {
+        struct bytes word = fields_cut(&line, ' ');
+        if (i >= 2) buf_add(&words, &word, sizeof word);
+    }
+    link_add(&to->link, (const void *)words.data, (uint32_t)(words.len / sizeof line));
+    buf_free(&words);
+    const struct resp_value *reply = peer_read(to);
+    if (reply->type == RESP_ERROR)
+        buf_addf(said, "WARNING: the user %.*s has not come along: %.*s\n", BYTES_ARG(head[2]),
+                 BYTES_ARG(reply->text));
+    return reply->type != RESP_ERROR;
+}
+
+void site_copy_users(struct peer *source, const struct peer *target, uint64_t epoch,
+                     struct buf *copied, struct buf *said)
+{
+    struct peer to = {.verb = target->verb, .target = target->target, .link.fd = -1};
+    const struct resp_value *theirs = PEER_TRY(source, "ACL", "LIST");
+    char number[24];
+    bool changed = false;
+    if (theirs->type == RESP_ERROR)
+        buf_addf(said, "WARNING: the users do not come along: %.*s\n", BYTES_ARG(theirs->text));
+    if (theirs->count == 0 || !peer_connect(&to)) {
+        peer_close(&to);
+        return;
+    }
+    snprintf(number, sizeof number, "%llu", (unsigned long long)epoch);
+    (void)PEER_CALL(&to, "SITE", "ATTACH", number);
+    struct bytes own = PEER_CALL(&to, "ACL", "WHOAMI")->text;
+    const struct resp_value *ours = PEER_CALL(&to, "ACL", "LIST");
+    for (struct bytes names = buf_bytes(copied); names.len > 0;) {
+        struct bytes name = fields_cut(&names, ' ');
+        if (line_of(theirs, name).len > 0) continue;
+        PEER_SEND(&to, BYTES_LIT("ACL"), BYTES_LIT("DELUSER"), name);
+        changed |= peer_expect(&to, peer_read(&to))->integer > 0;
+    }
+    if (to.failure == CLI_OK) copied->len = 0;
+    for (uint32_t i = 0; i < theirs->count && to.failure == CLI_OK; i++) {
+        struct bytes line = theirs->items[i].text, name = name_in(line);
+        if (bytes_equal(name, BYTES_LIT("default")) || bytes_equal(name, own)) continue;
+        if (!bytes_equal(line_of(ours, name), line)) changed |= set_user(&to, line, said);
+        buf_addf(copied, "%.*s ", BYTES_ARG(name));
+    }
+    if (changed) (void)PEER_TRY(&to, "ACL", "SAVE"); /* A single node may have a file of users. */
+    ours = PEER_CALL(&to, "ACL", "LIST");
+    for (uint32_t i = 0; i < ours->count; i++) {
+        struct bytes name = name_in(ours->items[i].text);
+        if (line_of(theirs, name).len == 0 && !bytes_equal(name, own))
+            buf_addf(said, "WARNING: the target has the user %.*s, which the source lacks\n",
+                     BYTES_ARG(name));
+    }
+    peer_close(&to);
+}

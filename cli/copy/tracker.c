@@ -1,0 +1,233 @@
+/* cli/copy/tracker.c: the ledger of slots, and each follower's part in it (see tracker.h). */
+#include "cli/copy/tracker.h"
+
+#include <pthread.h>
+
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+static struct entry {
+    const struct tracker *holder;
+    /* The move for which the last holder passed the slot on. `to` is 0 if it was not whole. */
+    uint64_t from, to, version;
+    bool is_spoilt; /* It has moved on before its holder passed it on. */
+} ledger[SLOT_COUNT];
+
+#define EACH_SLOT_NUMBER(slot) for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
+
+static void put(struct slot_set *s, uint32_t slot, bool on)
+{
+    s->bits[slot / 64] &= ~(UINT64_C(1) << slot % 64);
+    if (on) slot_set_add(s, slot);
+}
+
+/* Reads the runs of a landmark while the slots are asked for in rising order. */
+struct owners {
+    struct landmark_owners head;
+    struct landmark_run run;
+    struct bytes rest;
+};
+
+static struct owners owners_open(struct bytes text)
+{
+    struct owners o = {.head.own_group = UINT64_MAX};
+    if (text.len < sizeof o.head) return o;
+    memcpy(&o.head, text.data, sizeof o.head);
+    o.rest = bytes_view(text.data + sizeof o.head, text.len - sizeof o.head);
+    if (o.head.own_group == 0) o.head.own_group = UINT64_MAX;
+    return o;
+}
+
+static uint64_t owner_of(struct owners *o, uint32_t slot)
+{
+    while (slot >= o->run.end) {
+        if (o->rest.len < sizeof o->run) return 0;
+        memcpy(&o->run, o->rest.data, sizeof o->run);
+        o->rest = bytes_view(o->rest.data + sizeof o->run, o->rest.len - sizeof o->run);
+    }
+    return o->run.group;
+}
+
+static bool hold(struct tracker *t, uint32_t slot)
+{
+    if (ledger[slot].holder != NULL && ledger[slot].holder != t) return false;
+    ledger[slot] = (struct entry){.holder = t};
+    return true;
+}
+
+/* ---- Beginning and ending. */
+
+void tracker_end(struct tracker *t)
+{
+    (void)pthread_mutex_lock(&lock);
+    EACH_SLOT_NUMBER(slot)
+    if (ledger[slot].holder == t) ledger[slot] = (struct entry){.holder = NULL};
+    (void)pthread_mutex_unlock(&lock);
+}
+
+void tracker_begin(struct tracker *t, struct bytes owners)
+{
+    struct owners o = owners_open(owners);
+    tracker_end(t);
+    memset(t, 0, sizeof *t);
+    t->version = o.head.version;
+    t->group = o.head.own_group;
+    t->wide_flows = UINT64_MAX;
+    (void)pthread_mutex_lock(&lock);
+    EACH_SLOT_NUMBER(slot)
+    {
+        if ((t->owner[slot] = owner_of(&o, slot)) != t->group) continue;
+        slot_set_add(&t->owned, slot);
+        slot_set_add(hold(t, slot) ? &t->live : &t->wanted, slot);
+    }
+    (void)pthread_mutex_unlock(&lock);
+}
+
+/* ---- Slots that move. */
+
+static void lose(struct tracker *t, uint32_t slot, uint64_t to, uint64_t version)
+{
+    struct entry *e = &ledger[slot];
+    bool is_whole = slot_set_has(&t->live, slot) && !e->is_spoilt;
+    if (e->holder == t || e->holder == NULL)
+        *e = (struct entry){.from = t->group, .to = is_whole ? to : 0, .version = version};
+    else
+        e->is_spoilt = true;
+    put(&t->owned, slot, false);
+    put(&t->live, slot, false);
+    put(&t->wanted, slot, false);
+    put(&t->pending, slot, false);
+}
+
+/* Returns false if it is worth waiting for the slot. */
+static bool gain(struct tracker *t, uint32_t slot, bool gives_up)
+{
+    const struct entry *e = &ledger[slot];
+    bool is_free = e->holder == NULL;
+    bool is_passed = is_free && e->from == t->owner[slot] && e->to == t->group &&
+                     e->version > t->version && !slot_set_has(&t->wanted, slot);
+    if (!is_passed && !gives_up && t->owner[slot] != 0 && !(is_free && e->to == 0) &&
+        !slot_set_has(&t->wanted, slot))
+        return false;
+    slot_set_add(&t->owned, slot);
+    slot_set_add(is_passed && hold(t, slot) ? &t->live : &t->wanted, slot);
+    return true;
+}
+
+bool tracker_take_owners(struct tracker *t, struct bytes owners, bool gives_up)
+{
+    struct owners o = owners_open(owners);
+    bool is_done = true;
+    (void)pthread_mutex_lock(&lock);
+    EACH_SLOT_NUMBER(slot)
+    {
+        uint64_t owner = owner_of(&o, slot);
+        bool owns = owner == t->group, owned = slot_set_has(&t->owned, slot);
+        if (owned && !owns) lose(t, slot, owner, o.head.version);
+        if (owns && !owned && !gain(t, slot, gives_up))
+            is_done = false;
+        else
+            t->owner[slot] = owner;
+        if (!owns) put(&t->wanted, slot, false);
+    }
+    (void)pthread_mutex_unlock(&lock);
+    if (is_done) t->version = o.head.version;
+    return is_done;
+}
+
+/* ---- Copying some slots again. */
+
+struct slot_set tracker_next_copy(const struct tracker *t)
+{
+    struct slot_set slots = {{0}};
+    (void)pthread_mutex_lock(&lock);
+    EACH_SLOT_NUMBER(slot)
+    if (slot_set_has(&t->wanted, slot) && slot_set_has(&t->owned, slot) &&
+        (ledger[slot].holder == NULL || ledger[slot].holder == t))
+        slot_set_add(&slots, slot);
+    (void)pthread_mutex_unlock(&lock);
+    return slots;
+}
+
+void tracker_begin_copy(struct tracker *t, const struct slot_set *slots, struct bytes owners,
+                        uint64_t offset)
+{
+    struct owners o = owners_open(owners);
+    t->resume_at = offset;
+    (void)pthread_mutex_lock(&lock);
+    EACH_SLOT_NUMBER(slot)
+    {
+        if (!slot_set_has(slots, slot) || owner_of(&o, slot) != t->group || !hold(t, slot))
+            continue;
+        put(&t->wanted, slot, false);
+        slot_set_add(&t->pending, slot);
+    }
+    (void)pthread_mutex_unlock(&lock);
+}
+
+void tracker_undo_copy(struct tracker *t)
+{
+    slot_set_unite(&t->wanted, &t->pending);
+    t->pending = (struct slot_set){{0}};
+    t->resume_at = 0;
+}
+
+void tracker_reach(struct tracker *t, uint64_t offset)
+{
+    if (t->resume_at == 0 || offset < t->resume_at) return;
+    slot_set_unite(&t->live, &t->pending);
+    slot_set_unite(&t->touched, &t->pending);
+    t->pending = (struct slot_set){{0}};
+    t->resume_at = 0;
+}
+
+/* ---- Failovers. */
+
+void tracker_take_position(struct tracker *t, struct bytes position)
+{
+    struct landmark_position p;
+    if (position.len != sizeof p) return;
+    memcpy(&p, position.data, sizeof p);
+    if (p.flows > LANDMARK_FLOWS_MAX || p.flow >= p.flows) return;
+    if (p.stream != t->stream) {
+        /* Only after a fork is it known what the new stream begins with. */
+        if (t->stream != 0) t->wide_flows = UINT64_MAX;
+        memset(t->at, 0, sizeof t->at);
+        memset(t->wide, 0, sizeof t->wide);
+        memset(t->changed_at, 0, sizeof t->changed_at);
+    }
+    t->stream = p.stream;
+    t->flows = p.flows;
+    t->at[p.flow] = p.offset;
+    if (t->wide_flows >> p.flow & 1) t->wide[p.flow] = p.offset;
+    t->wide_flows &= ~(UINT64_C(1) << p.flow);
+    for (uint32_t word = 0; word < COUNT_OF(t->touched.bits); word++)
+        for (uint64_t left = t->touched.bits[word]; left != 0; left &= left - 1) {
+            uint32_t slot = word * 64 + (uint32_t)__builtin_ctzll(left);
+            if (slot_shard((uint16_t)slot, (uint32_t)p.flows) != p.flow) continue;
+            t->changed_at[slot] = p.offset;
+            put(&t->touched, slot, false);
+        }
+}
+
+bool tracker_take_fork(struct tracker *t, const struct landmark_fork *fork)
+{
+    uint64_t common[LANDMARK_FLOWS_MAX];
+    if (t->stream == 0 || t->stream != fork->stream || t->flows != fork->flows) return false;
+    for (uint32_t i = 0; i < t->flows; i++) {
+        common[i] = t->at[i] < fork->offset[i] ? t->at[i] : fork->offset[i];
+        if ((t->wide_flows >> i & 1) || t->wide[i] > common[i] || fork->wide[i] > common[i])
+            return false;
+    }
+    tracker_undo_copy(t);
+    EACH_SLOT_NUMBER(slot)
+    {
+        uint64_t base = common[slot_shard((uint16_t)slot, (uint32_t)t->flows)];
+        if (!slot_set_has(&t->touched, slot) && t->changed_at[slot] <= base &&
+            fork->slot[slot] <= base)
+            continue;
+        put(&t->live, slot, false);
+        slot_set_add(&t->wanted, slot);
+    }
+    t->touched = (struct slot_set){{0}};
+    t->stream = t->wide_flows = 0;
+    return true;
+}

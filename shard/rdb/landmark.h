@@ -1,0 +1,38 @@
+/* shard/rdb/landmark.h: what a primary of a cluster adds to its PSYNC stream, so that
+ * `moonctl import` can follow slot moves and failovers without copying again. A landmark is a PING
+ * whose argument is a prefix and one of these structs, so other replicas ignore it. */
+#ifndef MOON_SHARD_RDB_LANDMARK_H
+#define MOON_SHARD_RDB_LANDMARK_H
+
+#include "shard/base/slot.h"
+
+#define LANDMARK_FLOWS_MAX 64u
+
+/* The owners of all slots. Runs follow it in slot order. It precedes every write that was admitted
+ * under that slot map. A snapshot has it as an auxiliary field of the same name. */
+#define LANDMARK_OWNERS "moon-owners:"
+struct landmark_owners {
+    uint64_t version, own_group;
+};
+struct landmark_run {
+    uint64_t end;   /* The slot after the run. */
+    uint64_t group; /* 0 if the slots have no owner, or move key by key. */
+};
+
+/* The stream so far holds the group's replication flow up to `offset`, and nothing later. */
+#define LANDMARK_POSITION "moon-position:"
+struct landmark_position {
+    uint64_t stream, flows, flow, offset;
+};
+
+/* The reply to SITE FORK: where the node stood in its predecessor's flows when it was promoted,
+ * and where its own PSYNC stream begins. */
+struct landmark_fork {
+    char psync_id[40];
+    uint64_t psync_offset, stream, flows;
+    uint64_t offset[LANDMARK_FLOWS_MAX];
+    uint64_t wide[LANDMARK_FLOWS_MAX]; /* The last change that is not confined to one slot. */
+    uint64_t slot[SLOT_COUNT];         /* The last change of each slot. */
+};
+
+#endif

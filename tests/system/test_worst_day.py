@@ -1,0 +1,116 @@
+"""No old, empty or foreign copy wins: damaged disks in a group, and a second site that takes over and gives back."""
+import os
+import shutil
+import signal
+
+import pytest
+
+from moonlib.cluster import soon, start_cluster
+from moonlib.copies import Anywhere, Running, Writer, ctl, done, everything, move_slots
+from moonlib.groups import groups_of, hand_over, in_sync, set_mode
+from moonlib.server import start_moon
+
+
+def fill(servers, name, count=200):
+    with Anywhere(servers) as client:
+        for i in range(count):
+            client.call("SET", f"{name}{i}", i)
+
+
+def follow(tmp_path, source, target, *more):
+    run = Running(tmp_path / f"import-{len(os.listdir(tmp_path))}.log", "import", "follow", f"redis://127.0.0.1:{source.port}",
+                  "-p", target.port, "--yes", *more)
+    soon(lambda: "changes follow" in run.said() or run.process.poll() is not None)
+    assert run.process.poll() is None, run.said()
+    return run
+
+
+def restores(node):
+    with node.client() as client:
+        return [line.split(b",")[0] for line in client.call("INFO", "commandstats").split() if line.startswith(b"cmdstat_restore:")]
+
+
+def counters(i):
+    return [("INCR", f"n{i % 50}"), ("RPUSH", f"l{i % 7}", i)]
+
+
+@pytest.mark.parametrize("mode, damage, victim_first", [("sync", "emptied", True), ("sync-fsync", "rolled back", False)])
+def test_a_damaged_primary_does_not_win(mode, damage, victim_first, tmp_path):
+    with start_cluster(primaries=1, replicas=2, appendonly="yes") as cluster:
+        set_mode(cluster.nodes, mode)
+        victim, *others = in_sync(cluster.nodes)
+        fill(cluster.nodes, "early")
+        shutil.copytree(os.path.join(victim.folder, "log"), tmp_path / "log")
+        fill(cluster.nodes, "late")
+        for node in cluster.nodes:
+            node.signal(signal.SIGSTOP)
+        for node in cluster.nodes:
+            node.kill()
+        shutil.rmtree(os.path.join(victim.folder, "log"))
+        if damage == "rolled back":
+            shutil.copytree(tmp_path / "log", os.path.join(victim.folder, "log"))
+        for node in [victim, *others] if victim_first else [*others, victim]:
+            node.start()
+        assert [node.call("DBSIZE") for node in in_sync(cluster.nodes)] == [400] * 3
+
+
+def test_a_replica_of_an_empty_primary_keeps_its_files():
+    with start_moon(appendonly="yes") as node, start_moon() as empty, node.client() as client, empty.client() as other:
+        fill([node], "k")
+        client.call("REPLICAOF", "127.0.0.1", empty.port)
+        soon(lambda: b"master_link_status:up" in client.call("INFO", "replication"))
+        name, = os.listdir(os.path.join(node.folder, "aside"))
+        assert name in ctl("data", "list", node.folder)[1]
+        done("data", "restore", node.folder, name, "-p", empty.port, "--yes")
+        assert other.call("DBSIZE") == 200
+        done("data", "delete", node.folder, name, "--yes")
+        assert not os.listdir(os.path.join(node.folder, "aside"))
+
+
+def test_moves_and_failovers_at_the_source_copy_nothing_again(tmp_path):
+    with start_cluster(primaries=2, replicas=1) as first, start_moon() as second, second.client() as there:
+        groups = [in_sync(group) for group in groups_of(first)]
+        fill(first.nodes, "k", 500)
+        first.nodes[0].call("ACL", "SETUSER", "clerk", "on", ">pw", "~k*", "+get")
+        with follow(tmp_path, first.nodes[0], second):
+            before = restores(second)
+            with Writer(first.nodes, counters) as writer:
+                for source, target in (first.primaries, first.primaries[::-1]):
+                    move_slots(source, target, 0, 4000)
+                    writer.go_on()
+            soon(lambda: everything([second]) == everything(first.nodes))
+            soon(lambda: ctl("import", "status", "-p", second.port)[0] == 0)
+            hand_over(groups[0][1])
+            in_sync(groups[0])
+            fill(first.nodes, "after")
+            assert "0 differ" in ctl("import", "cutover", "--compare-all", "-p", second.port)[1]
+            assert restores(second) == before and everything([second]) == everything(first.nodes)
+            assert there.call("ACL", "GETUSER", "clerk") is not None
+
+
+@pytest.mark.parametrize("trips", [1, pytest.param(10, marks=pytest.mark.full)])
+def test_over_to_the_second_site_and_back(trips, tmp_path):
+    with start_cluster(primaries=2, appendonly="yes") as one, start_cluster(primaries=2, appendonly="yes") as two:
+        option = "--replace"
+        for trip in range(2 * trips):
+            source, target = (one, two) if trip % 2 == 0 else (two, one)
+            forced = trip % 3 == 2
+            with follow(tmp_path, source.nodes[0], target.nodes[0], option), Writer(source.nodes, counters) as writer:
+                target.nodes[1].kill()
+                target.nodes[1].start()
+                for giver, taker in (source.primaries, source.primaries[::-1]):
+                    move_slots(giver, taker, 0, 4000)
+                    writer.go_on()
+                with writer.at_rest():
+                    writer.ends = True
+                soon(lambda a=source, b=target: everything(a.nodes) == everything(b.nodes))
+                soon(lambda b=target: ctl("import", "status", "-p", b.nodes[0].port)[0] == 0)
+                done("import", "cutover", "--force" if forced else "--compare-all", "-p", target.nodes[0].port)
+            for node in source.nodes:
+                node.kill()
+                node.start()
+            source.wait_ok()
+            assert forced or any("NOREPLICAS" in node.error("SET", "k", 1) for node in source.nodes)
+            assert ctl("import", f"redis://127.0.0.1:{source.nodes[0].port}", "-p", target.nodes[0].port, "--replace", "--yes")[0] == 5
+            assert everything(source.nodes) == everything(target.nodes)
+            option = "--replace-live" if forced else "--replace"
