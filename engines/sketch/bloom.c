@@ -253,7 +253,7 @@ static void save(struct buf *out, const struct engine_value *v, struct bytes key
         rdb_module_add_double(out, l->bits_per_item);
         rdb_module_add_unsigned(out, l->bits);
         rdb_module_add_unsigned(out, l->log2_bits);
-        rdb_module_add_text(out, sketch_plane(&b->sketch, i));
+        rdb_module_add_own_text(out, sketch_plane(&b->sketch, i));
         rdb_module_add_unsigned(out, l->items);
     }
 }

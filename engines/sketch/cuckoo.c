@@ -276,7 +276,7 @@ static void save(struct buf *out, const struct engine_value *v, struct bytes key
         rdb_module_add_unsigned(out, numbers[i]);
     for (uint32_t i = 0; i < c->sketch.planes_count; i++) {
         rdb_module_add_unsigned(out, c->sketch.planes[i].bytes / h->bucket_size);
-        rdb_module_add_text(out, sketch_plane(&c->sketch, i));
+        rdb_module_add_own_text(out, sketch_plane(&c->sketch, i));
     }
 }
 

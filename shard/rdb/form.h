@@ -26,7 +26,7 @@ struct rdb_form {
     /* The bytes may be a client's. False: `in` has failed, or else the value counts as damaged; it is freed as it is.
      * rdb_fail() with RC_UNSUPPORTED or RC_NOMEM gives another reason. */
     bool (*load)(struct rdb_in *in, struct rdb_loading l);
-    /* All of the value at once. NULL: this form is only read. */
+    /* All of the value at once; it is called again for each long text of rdb_module_add_own_text(). NULL: this form is only read. */
     void (*save)(struct buf *out, const struct engine_value *v, struct bytes key);
     /* False: `load` would not give this value back, so it is written as effects, which only Moon reads. NULL: all fit. */
     bool (*fits)(const struct engine_value *v);
@@ -63,5 +63,7 @@ void rdb_module_add_signed(struct buf *out, int64_t v);
 void rdb_module_add_float(struct buf *out, float v);
 void rdb_module_add_double(struct buf *out, double v);
 void rdb_module_add_text(struct buf *out, struct bytes v);
+/* The same for a text that lies in the value itself. A long one is written in pieces, without a copy. */
+void rdb_module_add_own_text(struct buf *out, struct bytes v);
 
 #endif

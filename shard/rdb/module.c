@@ -69,6 +69,28 @@ void rdb_module_add_text(struct buf *out, struct bytes v)
     rdb_add_text(out, v);
 }
 
+/* A form is written without its long texts. A stretch is what lies between two of them. */
+static _Thread_local struct stretch {
+    uint32_t wanted, texts; /* The wanted stretch follows so many long texts. */
+    size_t from, to;
+    struct bytes text; /* the one behind it */
+} stretch;
+
+void rdb_module_add_own_text(struct buf *out, struct bytes v)
+{
+    if (v.len <= PACKED_BYTES_MAX) {
+        rdb_module_add_text(out, v);
+        return;
+    }
+    buf_add_byte(out, RDB_PART_TEXT);
+    rdb_add_length(out, v.len);
+    if (stretch.texts == stretch.wanted) {
+        stretch.to = out->len;
+        stretch.text = v;
+    }
+    if (++stretch.texts == stretch.wanted) stretch.from = out->len;
+}
+
 void rdb_save_module_effect(struct buf *out, struct bytes effect)
 {
     buf_add_byte(out, RDB_PART_TEXT);
@@ -100,7 +122,7 @@ static bool save_piece(void *out, struct bytes effect)
     return true;
 }
 
-void rdb_save_module(struct buf *out, const struct record *r)
+static void save_outline(struct buf *out, const struct record *r)
 {
     struct engine_value *v = engine_value_of(r);
     const struct rdb_form *form = rdb_form_of(r);
@@ -114,6 +136,34 @@ void rdb_save_module(struct buf *out, const struct record *r)
     else
         (void)engine_value_save(v, save_piece, out);
     rdb_save_module_end(out);
+}
+
+/* Appends one stretch, and returns the long text that follows it, which is empty behind the last one. */
+static struct bytes save_stretch(struct buf *out, const struct record *r, uint32_t wanted)
+{
+    size_t start = out->len;
+    stretch = (struct stretch){.wanted = wanted, .from = start};
+    save_outline(out, r);
+    size_t len = (stretch.text.len > 0 ? stretch.to : out->len) - stretch.from;
+    if (stretch.from > start) memmove(out->data + start, out->data + stretch.from, len);
+    out->len = start + len;
+    return stretch.text;
+}
+
+bool rdb_save_module(struct buf *out, const struct record *r, struct rdb_pieces *p, size_t end)
+{
+    struct bytes *rest = &p->at.module.rest;
+    if (!p->begun) {
+        p->at.module.texts = 0;
+        *rest = save_stretch(out, r, 0);
+    }
+    while (rest->len > 0 && out->len < end) {
+        size_t n = rest->len < end - out->len ? rest->len : end - out->len;
+        buf_add(out, rest->data, n);
+        *rest = bytes_view(rest->data + n, rest->len - n);
+        if (rest->len == 0) *rest = save_stretch(out, r, ++p->at.module.texts);
+    }
+    return rest->len > 0;
 }
 
 /* ---- reading */

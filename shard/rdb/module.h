@@ -12,7 +12,10 @@ void rdb_save_module_effect(struct buf *out, struct bytes effect);
 void rdb_module_add_name(struct buf *out, const char *name, uint32_t version);
 void rdb_module_add_c_text(struct buf *out, struct bytes text); /* with a zero byte behind it */
 void rdb_save_module_end(struct buf *out);
-void rdb_save_module(struct buf *out, const struct record *r);
+/* Appends until `out` has `end` bytes, or more. True: that was not all. */
+struct rdb_pieces;
+MUST_CHECK bool rdb_save_module(struct buf *out, const struct record *r, struct rdb_pieces *p,
+                                size_t end);
 /* *out is the caller's to free, also after a failure. */
 MUST_CHECK bool rdb_load_module(struct rdb_in *in, struct bytes key, int64_t expire_ms,
                                 struct record **out);

@@ -74,6 +74,10 @@ struct rdb_pieces {
         struct hash_iter hash;
         struct zset_iter zset;
         struct idtree_cursor stream;
+        struct {
+            struct bytes rest; /* of the long text that is being written */
+            uint32_t texts;    /* long texts that were begun */
+        } module;
     } at;
     int64_t first_ms; /* the earliest time of a field; -1: none has one */
 };

@@ -219,7 +219,7 @@ bool rdb_save_piece(struct buf *out, const struct record *r, struct rdb_pieces *
     if (type == VALUE_STRING) more = save_string(out, r, p, end);
     if (type == VALUE_STREAM)
         more = rdb_save_stream(out, stream_of(r), &p->at.stream, p->begun, end);
-    if (record_is_engine(r)) rdb_save_module(out, r);
+    if (record_is_engine(r)) more = rdb_save_module(out, r, p, end);
     if (type == VALUE_LIST) more = save_list(out, r, p, end);
     if (type == VALUE_SET) more = save_set(out, r, p, end);
     if (type == VALUE_HASH) more = save_hash(out, r, p, end);

@@ -1,11 +1,16 @@
 /* Small keys are gathered. The pieces of a large one follow each other in the file; keys that change meanwhile go into others. */
 #include "shard/snapshot/pieces.h"
 
+#include <unistd.h>
+
+#include "shard/base/budget.h"
 #include "shard/rdb/form.h"
+
 #define PIECE_BYTES (256u << 10)
 #define AHEAD_BYTES (8u << 20)
 #define TICK_MS 2u
-#define WALK_BUCKETS 32u /* of a value, between two looks at the clock */
+#define PATIENCE_MS 1000u /* for a writer that takes nothing */
+#define WALK_BUCKETS 32u  /* of a value, between two looks at the clock */
 
 static void give(struct snap_pieces *p, struct buf *bytes, const void *key, bool more)
 {
@@ -27,6 +32,23 @@ static struct snap_pieces *owner_of(const struct snap_held *h)
     return container_of(h->owner, struct snap_pieces, walk);
 }
 
+static bool lacks_memory(const struct snap_pieces *p)
+{
+    if (p->held_waiting < AHEAD_BYTES) return false;
+    struct memory_use use = budget_use();
+    return use.work > budget_limit(use);
+}
+
+/* A value that is about to change is given all at once. If there is no room for that copy, the shard goes at the writer's pace. */
+static void wait_for_writer(struct snap_pieces *p)
+{
+    uint64_t waiting = p->held_waiting;
+    for (uint32_t ms = 0; !p->writer_hangs && lacks_memory(p) && p->held_waiting >= waiting; ms++) {
+        p->writer_hangs = ms == PATIENCE_MS;
+        (void)usleep(1000);
+    }
+}
+
 /* False: all of it is given. */
 static bool take_piece(struct snap_held *h)
 {
@@ -36,7 +58,9 @@ static bool take_piece(struct snap_held *h)
     bool more = h->walks ? value_walk_step(&h->walk, WALK_BUCKETS)
                          : p->out->piece(p->out, &h->bytes, &db, &h->key);
     if (h->walks && h->walk.quiet) return more;
-    if (!more || h->bytes.len >= PIECE_BYTES) give(p, &h->bytes, h, more);
+    if (more && h->bytes.len < PIECE_BYTES) return true;
+    give(p, &h->bytes, h, more);
+    if (h->detached && !h->walks && h->copy == NULL) wait_for_writer(p);
     return more;
 }
 
@@ -135,6 +159,7 @@ void snap_pieces_begin(struct snap_pieces *p, struct snap_out *out, int64_t now_
     buf_init(&p->bytes, MEM_EXEC);
     atomic_store(&p->held_waiting, 0);
     p->now_ms = now_ms;
+    p->writer_hangs = false;
     p->walk =
         (struct snap_walk){.shard = p->shard,
                            .piece = take_piece,

@@ -27,6 +27,7 @@ struct snap_pieces { /* the caller's memory, for as long as the shard lives */
     _Atomic uint64_t
         held_waiting; /* bytes of them that are not written yet; kept by whoever takes the pieces */
     int64_t now_ms;   /* what expired by then is left out */
+    bool writer_hangs; /* The shard has waited for it in vain. */
     struct task task;
     struct timer tick;         /* while others are to write */
     uint64_t keys, keys_total; /* seen, and there at the begin; others read them with stat_get() */
