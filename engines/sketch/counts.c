@@ -1,12 +1,14 @@
 /* A count-min sketch and its commands (CMS.*). One plane holds `depth` rows of `width` counters of 32 bits. An item adds to one
  * counter in each row, and its count is the least of them. Hashes are those of Redis. */
 #include <math.h>
+#include <stdlib.h>
 
 #include "engines/sketch/commands.h"
 #include "engines/sketch/edit.h"
 #include "shard/base/murmur.h"
 
 #define DEPTH_MAX 10000
+#define ROW_STEPS 4u
 #define ERR_MISSING "CMS: key does not exist"
 
 struct counts_head { /* SKETCH_CREATE has it too, with a total of 0 */
@@ -130,7 +132,7 @@ static void save(struct buf *out, const struct engine_value *v, struct bytes key
     rdb_module_add_unsigned(out, c->head.width);
     rdb_module_add_unsigned(out, c->head.depth);
     rdb_module_add_unsigned(out, c->head.total);
-    rdb_module_add_text(out, sketch_plane(&c->sketch, 0));
+    rdb_module_add_own_text(out, sketch_plane(&c->sketch, 0));
 }
 
 const struct rdb_form counts_form = {
@@ -172,7 +174,9 @@ void cms_incrby(struct exec *x)
         exec_reply_arity(x);
         return;
     }
-    if (!edit_open_existing(&e, x, TYPE_COUNTS, ERR_MISSING)) return;
+    if (!edit_open_existing(&e, x, TYPE_COUNTS, ERR_MISSING) ||
+        !sketch_afford(x, count, ROW_STEPS * counts_of(e.s)->head.depth))
+        return;
     for (uint32_t i = 0; i < count; i++)
         if (!exec_arg_range(x, 3 + 2 * i, INT64_MIN, INT64_MAX, "CMS: Cannot parse number",
                             &numbers[i]) ||
@@ -196,7 +200,7 @@ void cms_incrby(struct exec *x)
 void cms_query(struct exec *x)
 {
     const struct sketch *s = sketch_read_existing(x, x->argv[1], TYPE_COUNTS, ERR_MISSING);
-    if (s == NULL) return;
+    if (s == NULL || !sketch_afford(x, x->argc - 2, ROW_STEPS * counts_of(s)->head.depth)) return;
     reply_array(x->reply, x->argc - 2);
     for (uint32_t i = 2; i < x->argc; i++)
         reply_i64(x->reply, estimate(counts_of(s), x->argv[i]));
@@ -257,6 +261,28 @@ static bool add_weighted(int64_t *sum, int64_t value, int64_t weight)
            !__builtin_add_overflow(*sum, value, sum);
 }
 
+static int by_address(const void *a, const void *b)
+{
+    uintptr_t left = (uintptr_t)((const struct source *)a)->counts,
+              right = (uintptr_t)((const struct source *)b)->counts;
+    return (left > right) - (left < right);
+}
+
+/* A key that is named again only adds to its weight. False: that overflows. */
+static bool join_repeated(struct source *sources, uint32_t *count)
+{
+    struct source *last = sources;
+    qsort(sources, *count, sizeof *sources, by_address);
+    for (uint32_t i = 1; i < *count; i++) {
+        if (sources[i].counts != last->counts)
+            *++last = sources[i];
+        else if (!add_weighted(&last->weight, 1, sources[i].weight))
+            return false;
+    }
+    *count = (uint32_t)(last - sources) + 1;
+    return true;
+}
+
 /* False: a sum does not fit its counter. */
 static bool sum_up(struct counts *to, const struct source *sources, uint32_t count)
 {
@@ -282,13 +308,13 @@ void cms_merge(struct exec *x)
     uint32_t count;
     const struct counts *old =
         counts_of(sketch_read_existing(x, x->argv[1], TYPE_COUNTS, ERR_MISSING));
-    const struct source *sources = old != NULL ? take_sources(x, &old->head, &count) : NULL;
+    struct source *sources = old != NULL ? take_sources(x, &old->head, &count) : NULL;
     if (sources == NULL) return;
     struct sketch *fresh = sketch_new(&counts_kind);
     enum rc rc = build(fresh, NULL, SKETCH_HEAD, PAYLOAD(old->head));
     if (rc != RC_OK)
         reply_error(x->reply, sketch_error(rc));
-    else if (!sum_up(counts_of(fresh), sources, count))
+    else if (!join_repeated(sources, &count) || !sum_up(counts_of(fresh), sources, count))
         reply_error(x->reply, "CMS: MERGE overflow");
     else if (edit_open(&e, x, TYPE_COUNTS)) {
         edit_replace(&e, fresh, "cms.merge");

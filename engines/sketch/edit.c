@@ -1,9 +1,12 @@
 #include "engines/sketch/edit.h"
 
 #include "engines/workspace/workspace.h"
+#include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
 
 #define OP_BYTES_MORE 32u /* the head of an operation and its numbers */
+#define ITEM_STEPS                                                                                 \
+    4096u /* Each item may take so many, so that sketches of usual shapes take any number. */
 #define SMALL_BYTES (64u << 10)
 
 bool sketch_refuse(struct exec *x, const char *error)
@@ -27,6 +30,12 @@ void sketch_reply_field(struct exec *x, const char *name, uint64_t value)
 {
     reply_status(x->reply, name);
     reply_i64(x->reply, (int64_t)value);
+}
+
+bool sketch_afford(struct exec *x, uint64_t items, uint64_t steps_each)
+{
+    return steps_each <= ITEM_STEPS || exec_spend(x, items * (steps_each - ITEM_STEPS)) ||
+           sketch_refuse(x, ERR_STEPS);
 }
 
 /* ---- reading. A value without a head is still being loaded. */

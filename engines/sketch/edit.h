@@ -43,6 +43,8 @@ void edit_replace(struct edit *e, struct sketch *fresh, const char *event);
 bool edit_has_room(struct exec *x, uint64_t bytes);
 
 /* Replies a name of an INFO command with its number. */
+/* Charges the command's meter. False: the refusal was replied. */
+MUST_CHECK bool sketch_afford(struct exec *x, uint64_t items, uint64_t steps_each);
 void sketch_reply_field(struct exec *x, const char *name, uint64_t value);
 
 #endif

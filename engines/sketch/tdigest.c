@@ -3,6 +3,8 @@
 #include <float.h>
 #include <math.h>
 
+#define WAITING_MAX 512u
+
 static struct tdigest *tdigest_of(const struct sketch *s)
 {
     return (struct tdigest *)(uintptr_t)s;
@@ -21,6 +23,36 @@ static double share_of(double a, double b, double value)
 }
 
 /* ---- changing */
+
+/* Returns the place behind all centroids whose mean is not larger. */
+static uint32_t place_of(const struct centroid *all, uint32_t count, double value)
+{
+    uint32_t at = 0;
+    for (uint32_t end = count; at < end;) {
+        uint32_t middle = (at + end) / 2;
+        if (all[middle].mean <= value)
+            at = middle + 1;
+        else
+            end = middle;
+    }
+    return at;
+}
+
+/* Moves the waiting centroids to their places. */
+static void settle(const struct tdigest *digest)
+{
+    struct tdigest *t = tdigest_of(&digest->sketch);
+    struct centroid waiting[WAITING_MAX] UNINITIALIZED;
+    uint32_t end = t->count - t->waiting;
+    if (t->waiting == 0) return;
+    memcpy(waiting, t->centroids + end, t->waiting * sizeof *waiting);
+    for (; t->waiting > 0; t->waiting--) {
+        uint32_t at = place_of(t->centroids, end, waiting[t->waiting - 1].mean);
+        memmove(t->centroids + at + t->waiting, t->centroids + at, (end - at) * sizeof *waiting);
+        t->centroids[at + t->waiting - 1] = waiting[t->waiting - 1];
+        end = at;
+    }
+}
 
 static enum rc make_room(struct tdigest *t, uint64_t count)
 {
@@ -84,15 +116,12 @@ enum rc tdigest_add(struct tdigest *t, double value)
     enum rc rc = tdigest_prepare(t, 1);
     if (rc != RC_OK) return rc;
     sketch_will_change(&t->sketch);
-    if (t->count + 1 >= tdigest_capacity(t)) merge_if_full(t);
-    uint32_t at = 0;
-    for (uint32_t end = t->count; at < end;) {
-        uint32_t middle = (at + end) / 2;
-        if (t->centroids[middle].mean <= value)
-            at = middle + 1;
-        else
-            end = middle;
-    }
+    bool is_full = t->count + 1 >= tdigest_capacity(t);
+    if (is_full || t->waiting == WAITING_MAX) settle(t);
+    if (is_full) merge_if_full(t);
+    uint32_t first = t->count - t->waiting,
+             at = first + place_of(t->centroids + first, t->waiting, value);
+    t->waiting++;
     memmove(t->centroids + at + 1, t->centroids + at, (t->count++ - at) * sizeof *t->centroids);
     t->centroids[at] = (struct centroid){.mean = value, .weight = 1};
     t->weight++;
@@ -104,6 +133,8 @@ enum rc tdigest_add(struct tdigest *t, double value)
 enum rc tdigest_absorb(struct tdigest *t, const struct tdigest *other)
 {
     if (other->count == 0) return RC_OK;
+    settle(t);
+    settle(other);
     if (other->weight > TDIGEST_WEIGHT_MAX - t->weight) return RC_TOOBIG;
     enum rc rc = make_room(t, (uint64_t)t->count + other->count);
     if (rc != RC_OK) return rc;
@@ -142,6 +173,7 @@ static struct span span_at(const struct tdigest *t, uint32_t i, double before)
 
 double tdigest_value_at(const struct tdigest *t, double rank)
 {
+    settle(t);
     struct span last = span_at(t, 0, 0);
     double before = 0;
     if (rank < 1) return t->head.min;
@@ -158,6 +190,7 @@ double tdigest_value_at(const struct tdigest *t, double rank)
 double tdigest_rank_of(const struct tdigest *t, double value)
 {
     if (value < t->head.min || value > t->head.max) return value < t->head.min ? 0 : t->weight;
+    settle(t);
     struct span last = span_at(t, 0, 0);
     double before = 0, equal = 0;
     uint32_t i = 0;
@@ -176,6 +209,7 @@ double tdigest_rank_of(const struct tdigest *t, double value)
 
 double tdigest_mean_between(const struct tdigest *t, double low_rank, double high_rank)
 {
+    settle(t);
     long double sum = 0;
     double before = 0;
     for (const struct centroid *c = t->centroids; c < t->centroids + t->count; c++) {
@@ -235,6 +269,7 @@ static enum rc build(struct sketch *s, struct exec *x, uint8_t op, struct bytes 
 static void add_head(const struct sketch *s, struct buf *out)
 {
     const struct tdigest *t = tdigest_of(s);
+    settle(t);
     buf_add(out, &t->head, sizeof t->head);
     buf_add(out, t->centroids, t->count * sizeof *t->centroids);
 }
@@ -247,7 +282,7 @@ static enum rc perform(struct sketch *s, uint8_t op, struct bytes in)
         return tdigest_add(t, value);
     if (op != SKETCH_TIDY) return RC_CORRUPT;
     sketch_will_change(s);
-    t->count = 0;
+    t->count = t->waiting = 0;
     t->weight = 0;
     return begin(t, t->head.compression);
 }
@@ -317,6 +352,7 @@ static void save(struct buf *out, const struct engine_value *v, struct bytes key
 {
     const struct tdigest *t = tdigest_of(sketch_of(v));
     (void)key;
+    settle(t);
     rdb_module_add_double(out, (double)t->head.compression);
     rdb_module_add_double(out, t->head.min);
     rdb_module_add_double(out, t->head.max);

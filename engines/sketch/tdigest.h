@@ -1,6 +1,7 @@
 /* engines/sketch/tdigest.h: a t-digest (Dunning and Ertl, 2019), which estimates quantiles from centroids: means with a weight.
- * Centroids are small near both ends and large in the middle. They are kept in order at all times: a new value is inserted as a
- * centroid of its own, and neighbours are merged when the array is full. So a read changes nothing and sorts nothing. There is no
+ * Centroids are small near both ends and large in the middle. They are kept in order: a new value becomes a
+ * centroid of its own, and neighbours are merged when the array is full. The newest values wait behind the others, and move to their
+ * places together. When that happens makes no difference to the content, so a read may do it too. There is no
  * plane; the centroids are part of the head. */
 #ifndef MOON_SKETCH_TDIGEST_H
 #define MOON_SKETCH_TDIGEST_H
@@ -25,6 +26,7 @@ struct tdigest {
     double weight; /* of all centroids */
     struct centroid *centroids;
     uint32_t count, room;
+    uint32_t waiting; /* So many centroids at the end are in order only among themselves. */
 };
 
 static inline uint64_t tdigest_capacity(const struct tdigest *t)

@@ -1,5 +1,6 @@
 /* The commands of t-digests (TDIGEST.*). */
 #include <math.h>
+#include <stdlib.h>
 
 #include "engines/sketch/commands.h"
 #include "engines/sketch/edit.h"
@@ -86,7 +87,7 @@ void td_add(struct exec *x)
 
 struct merge {
     const struct tdigest **sources;
-    uint32_t count;
+    uint32_t count, keys;
     uint64_t compression;
 };
 
@@ -111,6 +112,7 @@ static bool take_merge(struct exec *x, struct merge *m)
     if (old != NULL && !overrides) m->sources[m->count++] = (const struct tdigest *)old;
     if (m->count > 0 && m->compression == 0) m->compression = m->sources[0]->head.compression;
     uint64_t largest = 0;
+    m->keys = (uint32_t)keys;
     for (uint32_t i = 0; i < keys; i++) {
         const struct tdigest *t = m->sources[m->count++] = read_digest(x, x->argv[3 + i]);
         if (t == NULL) return false;
@@ -120,11 +122,33 @@ static bool take_merge(struct exec *x, struct merge *m)
     return true;
 }
 
+static int by_name(const void *a, const void *b)
+{
+    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
+}
+
+/* Each source moves all centroids of the result. One that is named again has to pay for that. */
+static bool afford_merge(struct exec *x, const struct merge *m)
+{
+    struct bytes *names = memcpy(arena_alloc(x->scratch, m->keys * sizeof *names), x->argv + 3,
+                                 m->keys * sizeof *names);
+    uint64_t repeated = 0, largest = 0, total = 0;
+    qsort(names, m->keys, sizeof *names, by_name);
+    for (uint32_t i = 1; i < m->keys; i++)
+        repeated += bytes_equal(names[i - 1], names[i]);
+    for (uint32_t i = 0; i < m->count; i++) {
+        total += m->sources[i]->count;
+        if (m->sources[i]->count > largest) largest = m->sources[i]->count;
+    }
+    return sketch_afford(x, repeated,
+                         largest + (total < 6 * m->compression ? total : 6 * m->compression) / 2);
+}
+
 void td_merge(struct exec *x)
 {
     struct edit e;
     struct merge m = {.count = 0};
-    if (!take_merge(x, &m)) return;
+    if (!take_merge(x, &m) || !afford_merge(x, &m)) return;
     struct sketch *fresh = sketch_new(&tdigest_kind);
     enum rc rc = tdigest_kind.build(fresh, x, SKETCH_CREATE, PAYLOAD(m.compression));
     for (uint32_t i = 0; rc == RC_OK && i < m.count; i++)
@@ -136,6 +160,13 @@ void td_merge(struct exec *x)
 }
 
 /* ---- asking. An empty digest answers nan, and -2 for a rank. */
+
+/* For a command that walks the centroids for each of its arguments. */
+static const struct tdigest *read_for_walks(struct exec *x)
+{
+    const struct tdigest *t = read_digest(x, x->argv[1]);
+    return t != NULL && sketch_afford(x, x->argc - 2, t->count / 4) ? t : NULL;
+}
 
 void td_min(struct exec *x)
 {
@@ -151,7 +182,7 @@ void td_max(struct exec *x)
 
 void td_quantile(struct exec *x)
 {
-    const struct tdigest *t = read_digest(x, x->argv[1]);
+    const struct tdigest *t = read_for_walks(x);
     const double *shares = t != NULL ? take_numbers(x, ERR_TD "error parsing quantile") : NULL;
     if (shares == NULL) return;
     for (uint32_t i = 0; i < x->argc - 2; i++)
@@ -166,7 +197,7 @@ void td_quantile(struct exec *x)
 
 void td_cdf(struct exec *x)
 {
-    const struct tdigest *t = read_digest(x, x->argv[1]);
+    const struct tdigest *t = read_for_walks(x);
     const double *values = t != NULL ? take_numbers(x, ERR_TD "error parsing cdf") : NULL;
     if (values == NULL) return;
     reply_array(x->reply, x->argc - 2);
@@ -186,7 +217,7 @@ static double whole_rank(const struct tdigest *t, double value, bool reversed)
 
 static void reply_ranks(struct exec *x, bool reversed)
 {
-    const struct tdigest *t = read_digest(x, x->argv[1]);
+    const struct tdigest *t = read_for_walks(x);
     const double *values = t != NULL ? take_numbers(x, ERR_TD "error parsing value") : NULL;
     if (values == NULL) return;
     reply_array(x->reply, x->argc - 2);
@@ -213,7 +244,7 @@ static double value_by_rank(const struct tdigest *t, double rank, bool reversed)
 
 static void reply_values(struct exec *x, bool reversed)
 {
-    const struct tdigest *t = read_digest(x, x->argv[1]);
+    const struct tdigest *t = read_for_walks(x);
     if (t == NULL) return;
     int64_t *ranks = arena_alloc(x->scratch, x->argc * sizeof *ranks);
     for (uint32_t i = 2; i < x->argc; i++)

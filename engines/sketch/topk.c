@@ -63,6 +63,11 @@ static double draw(uint64_t *state)
  * the tries that are left when the count is 0, the last successful one included; else 0. */
 static uint32_t wear_down(struct bucket *b, uint32_t tries, double decay, uint64_t *state)
 {
+    if (decay == 1) { /* Each try succeeds. */
+        uint32_t left = tries < b->count ? 0 : tries - b->count + 1;
+        b->count = left > 0 ? 0 : b->count - tries;
+        return left;
+    }
     for (; tries > 0; tries--) {
         double chance = pow(decay, b->count), drawn = draw(state);
         if (drawn >= chance) {
@@ -73,6 +78,13 @@ static uint32_t wear_down(struct bucket *b, uint32_t tries, double decay, uint64
         if (--b->count == 0) return tries;
     }
     return 0;
+}
+
+/* A count is worn down one by one, but hardly ever from a height at which a try has a chance below e^-25. */
+uint64_t topk_steps(const struct topk *t, uint32_t by)
+{
+    double worn = t->shape.decay == 1 || by <= 1 ? 0 : fmin(by, -25 / log(t->shape.decay));
+    return t->shape.depth * (4 + (uint64_t)worn) + t->shape.k / 8;
 }
 
 static uint32_t count_in_rows(struct topk *t, struct bytes item, uint32_t print,
@@ -292,7 +304,7 @@ static void save(struct buf *out, const struct engine_value *v, struct bytes key
     rdb_module_add_unsigned(out, t->shape.width);
     rdb_module_add_unsigned(out, t->shape.depth);
     rdb_module_add_double(out, t->shape.decay);
-    rdb_module_add_text(out, sketch_plane(&t->sketch, 0));
+    rdb_module_add_own_text(out, sketch_plane(&t->sketch, 0));
     for (const struct topk_leader *l = t->heap; l < end; l++) {
         const struct stored_leader stored = {
             .print = topk_is_taken(l) ? l->print : 0, .len = l->len, .count = l->count};

@@ -43,6 +43,7 @@ static inline struct bytes topk_name(const struct topk_leader *l)
 }
 const struct topk_leader *topk_find(const struct topk *t,
                                     struct bytes item); /* NULL: it is no leader */
+uint64_t topk_steps(const struct topk *t, uint32_t by); /* for one item, at most */
 uint32_t topk_estimate(const struct topk *t, struct bytes item);
 /* If an item leaves the list for it, *expelled_out is a copy of its name in `scratch`; both may be NULL. RC_NOMEM: nothing changed. */
 enum rc topk_increase(struct topk *t, struct bytes item, struct topk_increment inc,

@@ -64,6 +64,8 @@ static void count_items(struct exec *x, struct counted *all, uint32_t count, con
     struct edit e;
     uint32_t done = 0;
     if (all == NULL || !edit_open_existing(&e, x, TYPE_TOPK, ERR_MISSING)) return;
+    for (uint32_t i = 0; i < count; i++)
+        if (!sketch_afford(x, 1, topk_steps((struct topk *)e.s, all[i].inc.by))) return;
     for (struct counted *c = all; done < count; c++, done++) {
         if (topk_increase((struct topk *)e.s, c->item, c->inc, x->scratch, &c->expelled) != RC_OK)
             break;
@@ -112,7 +114,7 @@ void topk_replay(struct exec *x)
 void topk_query(struct exec *x)
 {
     const struct topk *t = read_topk(x);
-    if (t == NULL) return;
+    if (t == NULL || !sketch_afford(x, x->argc - 2, topk_steps(t, 0))) return;
     reply_array(x->reply, x->argc - 2);
     for (uint32_t i = 2; i < x->argc; i++)
         reply_bool(x->reply, topk_find(t, x->argv[i]) != NULL);
@@ -121,7 +123,7 @@ void topk_query(struct exec *x)
 void topk_count(struct exec *x)
 {
     const struct topk *t = read_topk(x);
-    if (t == NULL) return;
+    if (t == NULL || !sketch_afford(x, x->argc - 2, topk_steps(t, 0))) return;
     reply_array(x->reply, x->argc - 2);
     for (uint32_t i = 2; i < x->argc; i++)
         reply_i64(x->reply, topk_estimate(t, x->argv[i]));
