@@ -142,6 +142,10 @@ void history_before(struct engine_state *e, const struct db_key *key, const stru
 void history_flushed(struct engine_state *e, uint8_t db, int32_t with, const uint64_t *slots);
 
 /* ---- limits.c */
+/* Is there memory for an image of the value? With `may_grow`, maxmemory counts too. */
+bool history_has_room(const struct history *h, const struct record *value, bool may_grow);
+/* True if the key is retained, and its next change needs an image or undo entries. */
+bool history_lacks_image(const struct history *h, const struct db_key *key);
 const char *history_refusal(struct engine_state *e, const struct request *rq);
 
 /* ---- rebuild.c */

@@ -1,11 +1,13 @@
 /* What is refused because history has no room for it. */
 #include "engines/temporal/history_priv.h"
+#include "shard/base/budget.h"
 #include "shard/base/scope.h"
 #include "shard/db/cold.h"
 
 #define RULES_MAX 1024u /* a write to a key without history looks at each */
 #define WORKSPACE_RULES_MAX 64u
 #define PREFIX_BYTES_MAX 4096u
+#define LARGE_BYTES (1u << 20)
 
 bool temporal_rules_fit(struct exec *x, struct bytes scope, const struct bytes *prefixes,
                         uint32_t count)
@@ -68,6 +70,41 @@ static bool copies_from_disk(const struct history *h, const struct request *rq)
     return false;
 }
 
+bool history_has_room(const struct history *h, const struct record *value, bool may_grow)
+{
+    uint64_t bytes = value_bytes(value), limit = h->shard->shared->maxmemory,
+             process = memory_budget.process_bytes;
+    if (bytes < LARGE_BYTES) return true;
+    struct memory_use use = budget_use();
+    /* Like any write, it may pass maxmemory by a little. The WAL's buffers take the image once more. */
+    if (may_grow && limit != 0 && bytes > limit / 8 && use.lasting + bytes > limit) return false;
+    return process == 0 || use.lasting + use.work + 2 * bytes <= process / 8 * 7;
+}
+
+/* Looks at the first and the last key, as far as they are this shard's. */
+static bool lacks_room_for_image(const struct history *h, const struct request *rq)
+{
+    const struct cmd_spec *spec = rq->spec;
+    const int32_t ends[] = {spec->keys.first, spec->keys.last < 0
+                                                  ? (int32_t)rq->argc + spec->keys.last
+                                                  : spec->keys.last};
+    if (spec->keys.first <= 0 || spec->temporal == HISTORY_NONE || h->shard->runs_to_end)
+        return false;
+    for (uint32_t i = 0;
+         i < 1u + (ends[1] > ends[0] && spec->keys.step == 1) && (uint32_t)ends[i] < rq->argc;
+         i++) {
+        struct db_key key = db_key(rq->key.db, rq->argv[ends[i]]);
+        if (slot_shard(key.slot, h->shard->count) != h->shard->index) continue;
+        const struct record *value = db_peek(h->shard->ks, &key);
+        if (value == NULL || record_is_cold(value) ||
+            history_has_room(h, value, spec->flags & CMD_DENYOOM))
+            continue;
+        bool is_undone = spec->temporal >= HISTORY_FIELDS && !(value->flags & RECORD_TIMED);
+        if (!is_undone && history_lacks_image(h, &key)) return true;
+    }
+    return false;
+}
+
 const char *history_refusal(struct engine_state *e, const struct request *rq)
 {
     const struct history *h = history_from(e);
@@ -76,6 +113,10 @@ const char *history_refusal(struct engine_state *e, const struct request *rq)
         return "ERR with disk offload, this would load all retained values into memory as history: "
                "first remove what TEMPORAL.RULES lists, with TEMPORAL.RETAIN prefix 0 or "
                "FT.DROPINDEX";
+    if (lacks_room_for_image(h, rq))
+        return "OOM there is no room for the copy of this value that its history needs: raise "
+               "maxmemory, or end its "
+               "retention with TEMPORAL.RETAIN prefix 0";
     if (h->shard->pressure != PRESSURE_NONE && rq->spec->temporal == HISTORY_GROWS &&
         writes_retained_key(h, rq) && !shard_make_room(h->shard))
         return ERR_OOM

@@ -102,17 +102,25 @@ static void record_value(struct recording *r, const struct record *value)
 
 /* ---- before a change */
 
-static bool outweighs(const struct chain *c, const struct record *value)
+/* A further image only makes reads cheaper, so it waits while there is no room for it. */
+static bool is_image_due(const struct recording *r, const struct record *value)
 {
-    return c != NULL &&
-           c->change_bytes > IMAGE_AFTER_BYTES + IMAGE_AFTER_SIZES * value_bytes(value);
+    return r->chain != NULL &&
+           r->chain->change_bytes > IMAGE_AFTER_BYTES + IMAGE_AFTER_SIZES * value_bytes(value) &&
+           history_has_room(r->history, value, false);
+}
+
+bool history_lacks_image(const struct history *h, const struct db_key *key)
+{
+    struct recording r = {.history = history_of(h->shard)};
+    return select_key(&r, *key) && lacks_image(r.chain);
 }
 
 static bool record_undo(struct recording r, const struct record *was)
 {
     const struct exec *x = engine_opener;
     uint64_t serial = r.history->serial;
-    if (x == NULL || x->spec == NULL || was == NULL || outweighs(r.chain, was)) return false;
+    if (x == NULL || x->spec == NULL || was == NULL || is_image_due(&r, was)) return false;
     r.flags = ENTRY_BACKWARD | ENTRY_UNDO;
     r.time_ms = history_time_of_change(r.history, x->replay ? x->shard->run.now_ms
                                                             : x->now_ms); /* TXN replays */
@@ -135,7 +143,7 @@ void history_before(struct engine_state *e, const struct db_key *key, const stru
         if (!record_undo(r, was)) record_value(&r, was);
     } else if (r.chain->opened_ticks !=
                h->shard->ticks) { /* else it may have a change that is not logged yet */
-        if (was == NULL || outweighs(r.chain, was)) record_value(&r, was);
+        if (was == NULL || is_image_due(&r, was)) record_value(&r, was);
     }
     if (r.chain != NULL) r.chain->opened_ticks = h->shard->ticks;
     shard_tap_group_end(h->shard, &h->tap);
