@@ -51,6 +51,26 @@ static bool depends_on_order(const struct rule_state *r)
     return r->aggregator == AGG_FIRST || r->aggregator == AGG_LAST || r->aggregator == AGG_TWA;
 }
 
+/* False if the replaced value outweighs the rest, whose digits the sum may then have lost. */
+static bool sum_survives_replacing(double sum, double replaced, double value)
+{
+    return isfinite(sum - replaced + value) && fabs(replaced) <= fabs(sum - replaced + value);
+}
+
+/* True if the summary can follow a replaced sample without a look at the others. */
+static bool follows_alone(const struct rule_state *r, double replaced, double value, bool is_last)
+{
+    const struct summary *s = &r->summary;
+    if (s->count < 2 || isnan(replaced) || isnan(value)) return false;
+    if (r->aggregator == AGG_SUM || r->aggregator == AGG_AVG)
+        return sum_survives_replacing(s->sum, replaced, value);
+    if (r->aggregator == AGG_MAX) return value >= replaced || replaced < s->max;
+    if (r->aggregator == AGG_MIN) return value <= replaced || replaced > s->min;
+    if (r->aggregator == AGG_LAST) return is_last;
+    return r->aggregator == AGG_COUNT || r->aggregator == AGG_COUNT_NAN ||
+           r->aggregator == AGG_COUNT_ALL;
+}
+
 /* If the retention has already hidden the start of the bucket, the summary is all that is left of it, and is only adjusted. */
 static void follow_late(const struct series *s, struct rule_state *r, struct sample sample,
                         const double *replaced)
@@ -58,10 +78,13 @@ static void follow_late(const struct series *s, struct rule_state *r, struct sam
     const struct sample *last = series_last(s);
     int64_t newest = rule_newest(s, r);
     bool is_whole = series_is_whole_from(s, newest);
+    bool needs_others = replaced == NULL
+                            ? depends_on_order(r)
+                            : !follows_alone(r, *replaced, sample.value, sample.time == last->time);
     if (sample.time < newest) {
         if (r->is_open && is_whole && r->aggregator == AGG_TWA)
             recompute_newest(s, r); /* its first edge may have moved */
-    } else if (!r->is_open || (is_whole && (replaced != NULL || depends_on_order(r)))) {
+    } else if (!r->is_open || (is_whole && needs_others)) {
         recompute_newest(s, r);
     } else {
         if (replaced != NULL) summary_exclude(&r->summary, *replaced);

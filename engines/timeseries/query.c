@@ -57,7 +57,11 @@ static void reply_found(struct reply *reply, const struct query *q, const struct
     if (count > 0) qsort(all, count, sizeof *all, bytes_order);
     for (size_t i = 0; i < count; i++)
         if (i == 0 || !bytes_equal(all[i].key, all[distinct - 1].key)) all[distinct++] = all[i];
+    reply->start = reply->muted ? 0 : reply->out->len;
+    reply->may_refuse = true;
     query_reply(reply, q, all, distinct);
+    reply->may_refuse = false;
+    if (reply->too_large) reply_refuse_large(reply);
 }
 
 static void join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)

@@ -31,7 +31,7 @@ static void reply_chosen_labels(struct reply *reply, const struct query *q, stru
         return;
     }
     begin_entries(reply, q->selected_count);
-    for (uint32_t i = 0; i < q->selected_count; i++) {
+    for (uint32_t i = 0; i < q->selected_count && !reply->muted; i++) {
         if (reply->proto == 2) reply_array(reply, 2);
         reply_bulk(reply, q->selected[i]);
         if (labels_find(labels, q->selected[i], &value))

@@ -5,6 +5,7 @@
 #include "engines/timeseries/range.h"
 #include "engines/timeseries/rules.h"
 #include "shard/exec/alarm.h"
+#include "shard/exec/meter.h"
 
 #define NAMED_SERIES_MAX 1000
 
@@ -186,6 +187,8 @@ void ts_revrange(struct exec *x)
 
 /* ---- TS.NRANGE: one row for each time, with the values of several series */
 
+#define FREE_SERIES 8u /* Behind so many, a key that is named again pays for its samples. */
+
 struct column {
     size_t at, end; /* its rows that are left, in the common cells */
     uint32_t width;
@@ -240,6 +243,13 @@ static const char *reply_table(struct reply *reply, struct rows *rows, struct co
     return NULL;
 }
 
+static bool is_named_before(const struct exec *x, uint32_t arg)
+{
+    for (uint32_t i = 2; i < arg; i++)
+        if (bytes_equal(x->argv[i], x->argv[arg])) return true;
+    return false;
+}
+
 static void range_of_named(struct exec *x, bool reverse)
 {
     struct range r;
@@ -260,7 +270,9 @@ static void range_of_named(struct exec *x, bool reverse)
          error == NULL && done < keys && (s = series_read(x, x->argv[2 + done])) != NULL; done++) {
         (void)range_aggregators(&r, done, &a);
         columns[done] = (struct column){.at = rows.cells.len, .width = row_width(&a)};
-        error = run_range(x, x->argv[2 + done], s, &r, &a, &rows);
+        bool affords = done < FREE_SERIES || !is_named_before(x, 2 + done) ||
+                       exec_spend(x, series_count(s, r.from, r.to));
+        error = affords ? run_range(x, x->argv[2 + done], s, &r, &a, &rows) : ERR_STEPS;
         columns[done].end = rows.cells.len;
     }
     if (error == NULL && done == keys) error = reply_table(x->reply, &rows, columns, done, &r);

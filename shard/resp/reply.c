@@ -86,15 +86,15 @@ HOT_INLINE uint8_t *put_head(uint8_t *at, char type, int64_t v)
 
 static void write_head(struct reply *r, char type, int64_t v)
 {
-    if (dropped(r)) return;
-    uint8_t *start = buf_room(r->out, HEAD_BYTES_MAX);
+    if (!has_room(r, HEAD_BYTES_MAX)) return;
+    uint8_t *start = r->out->data + r->out->len;
     r->out->len += (size_t)(put_head(start, type, v) - start);
 }
 
 HOT_INLINE void write_literal(struct reply *r, struct bytes wire)
 {
-    if (dropped(r)) return;
-    memcpy(buf_room(r->out, wire.len), wire.data, wire.len);
+    if (!has_room(r, wire.len)) return;
+    memcpy(r->out->data + r->out->len, wire.data, wire.len);
     r->out->len += wire.len;
 }
 
@@ -146,7 +146,8 @@ void reply_bulk_i64(struct reply *r, int64_t v)
 /* One line after its type byte: text is no place for CR and LF. */
 static void write_line(struct reply *r, char type, struct bytes text)
 {
-    uint8_t *start = buf_room(r->out, 1 + text.len + 2);
+    if (!has_room(r, 1 + text.len + 2)) return;
+    uint8_t *start = r->out->data + r->out->len;
     uint8_t *at = start;
     *at++ = (uint8_t)type;
     for (size_t i = 0; i < text.len; i++) {
