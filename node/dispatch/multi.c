@@ -19,6 +19,7 @@
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "node/dispatch/multi_priv.h"
+#include "node/workspace/workspace.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 #include "shard/resp/value.h"
@@ -92,6 +93,7 @@ static void end_multi(struct conn *c)
 {
     c->flags &= ~(uint32_t)CONN_MULTI;
     multi_of(c)->queue.len = 0;
+    work_memory_release(&multi_of(c)->memory);
     if (multi_of(c)->queue.cap > KEEP_BYTES) buf_free(&multi_of(c)->queue);
 }
 
@@ -119,6 +121,7 @@ static void conn_closed(struct conn *c)
     watch__forget(c);
     if (m->rests) leave_resting(c);
     buf_free(&m->queue);
+    work_memory_release(&m->memory);
     mem_free(MEM_CONN, m, sizeof *m);
     c->part[CONN_PART(multi)] = NULL;
 }
@@ -209,6 +212,18 @@ static bool may_queue(struct worker *w, const struct request *rq, struct reply *
     return false;
 }
 
+static bool fits_budget(const struct conn *c, const struct request *rq, struct reply *reply)
+{
+    struct multi *m = multi_of(c);
+    size_t bytes = sizeof(struct entry) + message__args_bytes(rq->argv, rq->argc) + 7;
+    if (m->aborted || likely(m->queue.len + bytes < WORK_STEP_BYTES)) return true;
+    if (m->memory.held == 0) m->memory = work_memory_for(workspace_scope(c));
+    if (work_memory_resize(&m->memory, m->queue.len + bytes) && buf_try_room(&m->queue, bytes))
+        return true;
+    reply_error(reply, ERR_BUDGET);
+    return false;
+}
+
 void multi__queue(struct conn *c, const struct request *rq)
 {
     assert(worker_is_self(c->worker) && (c->flags & CONN_MULTI));
@@ -220,7 +235,7 @@ void multi__queue(struct conn *c, const struct request *rq)
     }
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
-    if (may_queue(w, rq, &reply)) {
+    if (may_queue(w, rq, &reply) && fits_budget(c, rq, &reply)) {
         if (!m->aborted) {
             m->keys |= shards_of(w, rq);
             append(m, rq);

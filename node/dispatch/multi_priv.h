@@ -4,9 +4,11 @@
 #define MOON_NODE_DISPATCH_MULTI_PRIV_H
 
 #include "node/worker.h"
+#include "shard/base/budget.h"
 
 struct multi {
     struct buf queue;
+    struct work_memory memory; /* The queue counts toward the work budget. */
     uint64_t watcher;
     /* Masks of the shards with keys of queued commands, and with watched keys. */
     uint64_t keys, watched;
