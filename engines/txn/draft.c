@@ -93,7 +93,7 @@ struct record *draft__stored(const struct txn_key *k)
 void draft__drop_copy(struct txn_key *k)
 {
     struct exec x = {.shard = k->overlay->shard};
-    if (k->copy != NULL) exec_free_record(&x, k->copy);
+    if (k->copy != NULL) exec_free_copy(&x, k->copy);
     if (k->partial.fetched != NULL) exec_free_record(&x, k->partial.fetched);
     k->partial = (struct partial){.fetched = NULL};
     k->copy = NULL;

@@ -138,6 +138,7 @@ bool users__put(struct acl_users *all, struct acl_user *u);
 void users__free(struct acl_users *all);
 /* Returns true if the user may read the key `scope` + `name`. If name.data is NULL, it checks
  * all keys that begin with `scope`. */
+bool users__may_use(uint16_t user, struct bytes key); /* Both to read and to write. */
 bool users__may_read(uint16_t user, struct bytes scope, struct bytes name);
 /* These change the users in force. Call them only while the other workers are paused, or before
  * they start. */

@@ -4,6 +4,7 @@
 #include "node/acl/acl_priv.h"
 #include "node/dispatch/dispatch.h"
 #include "node/workspace/workspace.h"
+#include "shard/exec/links.h"
 
 /* Returns NULL if the request is allowed, or else the error, which is valid until the next call.
  * `c` is NULL for a script whose client is on another worker. */
@@ -77,6 +78,11 @@ static bool caller_may_read(const struct call *c, struct bytes scope, struct byt
     return users__may_read(call_conn(c)->session.user, scope, name);
 }
 
+static bool running_user_may_use(struct bytes key)
+{
+    return users__may_use(user_of_script(worker_self()), key);
+}
+
 static bool init(void)
 {
     static const struct authority users = {.default_is_open = acl_default_is_open,
@@ -89,6 +95,7 @@ static bool init(void)
     authority = &users;
     search_caller_may_read = caller_may_read;
     script_host.allows = allows_call;
+    links_user_may_use = running_user_may_use;
     return acl_start();
 }
 

@@ -318,6 +318,15 @@ bool users__may_read(uint16_t user, struct bytes scope, struct bytes name)
     return may;
 }
 
+bool users__may_use(uint16_t user, struct bytes key)
+{
+    const struct acl_user *u = by_id[user];
+    bool may = acl_may_all(user);
+    for (const struct acl_rights *r = u != NULL ? &u->rights : NULL; r != NULL && !may; r = r->next)
+        may = rights__may_key(r, key, KEY_MAY_READ | KEY_MAY_WRITE);
+    return may;
+}
+
 const char *acl_refuse_patterns(uint16_t user, const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;

@@ -11,7 +11,7 @@
 /* The hash under argv[1], or a new empty one in c->e.record. False: replied. */
 static bool open_hash(struct exec *x, struct change *c)
 {
-    if (!exec_open_as(x, x->argv[1], VALUE_HASH, c)) return false;
+    if (!exec_open_fields(x, c)) return false;
     if (c->e.record != NULL) return true;
     c->e.record = hash_try_new(c->key.name, -1);
     if (likely(c->e.record != NULL)) return true;
@@ -119,7 +119,7 @@ static void run_hsetnx(struct exec *x)
 static void run_hdel(struct exec *x)
 {
     struct change c;
-    if (!exec_open_as(x, x->argv[1], VALUE_HASH, &c)) return;
+    if (!exec_open_fields(x, &c)) return;
     uint32_t deleted = 0;
     struct bytes *names = arena_alloc(x->scratch, x->argc * sizeof *names);
     for (uint32_t i = 2; c.e.record != NULL && i < x->argc; i++)
@@ -140,7 +140,7 @@ static void run_hincrby(struct exec *x)
     int64_t delta, value = 0;
     if (!exec_arg_i64(x, 3, &delta)) return;
     struct change c;
-    if (!exec_open_as(x, x->argv[1], VALUE_HASH, &c)) return;
+    if (!exec_open_fields(x, &c)) return;
     char tmp[NUM_I64_TEXT_MAX];
     struct bytes old;
     if (c.e.record != NULL && hash_get(c.e.record, x->argv[2], tmp, &old) &&
@@ -194,7 +194,7 @@ static void run_hincrbyfloat(struct exec *x)
         return;
     }
     struct change c;
-    if (!exec_open_as(x, x->argv[1], VALUE_HASH, &c)) return;
+    if (!exec_open_fields(x, &c)) return;
     if (!add_float(x, c.e.record, delta, &sum)) return;
     char *text = arena_alloc(x->scratch, NUM_LDOUBLE_TEXT_MAX);
     struct bytes result = bytes_view(text, num_format_ldouble(text, NUM_LDOUBLE_TEXT_MAX, sum));
@@ -222,13 +222,13 @@ static void reply_field(struct exec *x, const struct record *r, struct bytes fie
 static void run_hget(struct exec *x)
 {
     struct record *r;
-    if (read_hash(x, &r)) reply_field(x, r, x->argv[2]);
+    if (exec_read_fields(x, &r)) reply_field(x, r, x->argv[2]);
 }
 
 static void run_hmget(struct exec *x)
 {
     struct record *r;
-    if (!read_hash(x, &r)) return;
+    if (!exec_read_fields(x, &r)) return;
     reply_array(x->reply, (int64_t)x->argc - 2);
     for (uint32_t i = 2; i < x->argc; i++)
         reply_field(x, r, x->argv[i]);
@@ -244,7 +244,7 @@ static void run_hlen(struct exec *x)
 static void run_hexists(struct exec *x)
 {
     struct record *r;
-    if (!read_hash(x, &r)) return;
+    if (!exec_read_fields(x, &r)) return;
     reply_i64(x->reply,
               r != NULL && hash_has(r, x->argv[2]) && !hash_is_expired(r, x->argv[2], x->now_ms));
 }
@@ -254,7 +254,7 @@ static void run_hstrlen(struct exec *x)
     struct record *r;
     char tmp[NUM_I64_TEXT_MAX];
     struct bytes value;
-    if (!read_hash(x, &r)) return;
+    if (!exec_read_fields(x, &r)) return;
     bool found = r != NULL && hash_get(r, x->argv[2], tmp, &value) &&
                  !hash_is_expired(r, x->argv[2], x->now_ms);
     reply_i64(x->reply, found ? (int64_t)value.len : 0);

@@ -274,8 +274,8 @@ static void expire(struct exec *x, int64_t unit_ms, bool absolute)
                                      .too_few = MUST_MATCH};
     struct fields f = {.time_ms = -1};
     struct done d = {.x = x};
-    if (!exec_open_as(x, x->argv[1], VALUE_HASH, &d.c) ||
-        !parse_time(x, 2, unit_ms, absolute, &f.time_ms) || !parse(x, &form, &f))
+    if (!exec_open_fields(x, &d.c) || !parse_time(x, 2, unit_ms, absolute, &f.time_ms) ||
+        !parse(x, &form, &f))
         return;
     int8_t *codes = arena_alloc(x->scratch, f.count);
     begin(&d, &f);
@@ -307,8 +307,8 @@ static void drop_again(struct exec *x)
 {
     int64_t time_ms, count;
     struct change c;
-    if (!exec_arg_i64(x, 2, &time_ms) || !exec_arg_i64(x, 3, &count) ||
-        !exec_open_as(x, x->argv[1], VALUE_HASH, &c) || c.e.record == NULL)
+    if (!exec_arg_i64(x, 2, &time_ms) || !exec_arg_i64(x, 3, &count) || !exec_open_fields(x, &c) ||
+        c.e.record == NULL)
         return;
     exec_name_fields(x, NULL, 0, 0);
     (void)exec_drop_due_fields(x, &c, time_ms, (uint64_t)count);
@@ -330,7 +330,7 @@ static void tell_times(struct exec *x, int64_t unit_ms, bool absolute)
 {
     struct record *r;
     struct fields f;
-    if (!exec_read_as(x, x->argv[1], VALUE_HASH, &r) || !parse_plain(x, &f)) return;
+    if (!exec_read_fields(x, &r) || !parse_plain(x, &f)) return;
     reply_array(x->reply, f.count);
     for (uint32_t i = 0; i < f.count; i++) {
         int64_t time_ms = r == NULL ? NO_FIELD : hash_time(r, field_at(x, &f, i));
@@ -374,7 +374,7 @@ static void run_hpersist(struct exec *x)
 {
     struct fields f;
     struct done d = {.x = x};
-    if (!exec_open_as(x, x->argv[1], VALUE_HASH, &d.c) || !parse_plain(x, &f)) return;
+    if (!exec_open_fields(x, &d.c) || !parse_plain(x, &f)) return;
     int8_t *codes = arena_alloc(x->scratch, f.count);
     bool ok = true;
     begin(&d, &f);
@@ -406,7 +406,7 @@ static void run_hgetdel(struct exec *x)
 {
     struct fields f;
     struct done d = {.x = x};
-    if (!exec_open_as(x, x->argv[1], VALUE_HASH, &d.c) || !parse_plain(x, &f)) return;
+    if (!exec_open_fields(x, &d.c) || !parse_plain(x, &f)) return;
     begin(&d, &f);
     reply_array(x->reply, f.count);
     for (uint32_t i = 0; i < f.count; i++) {
@@ -429,7 +429,7 @@ static void run_hgetex(struct exec *x)
         .both = "ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified"};
     struct fields f = {.time_ms = -1};
     struct done d = {.x = x};
-    if (!exec_open_as(x, x->argv[1], VALUE_HASH, &d.c) || !parse(x, &form, &f)) return;
+    if (!exec_open_fields(x, &d.c) || !parse(x, &form, &f)) return;
     bool past = is_past(x, f.time_ms);
     begin(&d, &f);
     reply_array(x->reply, f.count);
@@ -539,7 +539,7 @@ static void run_hsetex(struct exec *x)
         .both = "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified"};
     struct fields f = {.time_ms = -1};
     struct done d = {.x = x};
-    if (!exec_open_as(x, x->argv[1], VALUE_HASH, &d.c) || !parse(x, &form, &f)) return;
+    if (!exec_open_fields(x, &d.c) || !parse(x, &form, &f)) return;
     begin(&d, &f);
     if (!all_hold(&d, &f))
         reply_i64(x->reply, 0);

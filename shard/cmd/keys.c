@@ -4,6 +4,7 @@
 #include "shard/cmd/cmd.h"
 #include "shard/exec/exec.h"
 #include "shard/exec/job.h"
+#include "shard/exec/links.h"
 #include "shard/exec/rename.h"
 #include "shard/exec/shard.h"
 #include "shard/types/engine_value.h"
@@ -303,7 +304,7 @@ static bool put_copy(struct exec *x, const struct record *source, struct db_key 
     *replaced_out = old != NULL;
     if (!exec_commit(x, to, NOTIFY_GENERIC, NULL)) return false;
     db_move_bytes(x->ks, &to->key, (int64_t)value_bytes(copy)); /* made before the slot was open */
-    if (old != NULL) exec_free_replaced(x, to, old);
+    if (old != NULL) exec_free_rebuilt(x, to, old);
     return true;
 }
 
@@ -431,7 +432,8 @@ static bool copy_options(struct exec *x, uint8_t *db_out, bool *replace_out)
 static void copy_to(struct exec *x, const struct record *source, struct db_key key)
 {
     enum value_type was = exec_peek_type(x, &key), now = record_type(source);
-    if (!exec_reserve(x, renamed_log_bytes(x, source))) return;
+    if (!links_are_allowed(x, source, key.name) || !exec_reserve(x, renamed_log_bytes(x, source)))
+        return;
     struct change to;
     bool replaced;
     if (!put_copy(x, source, key, &to, &replaced)) return;

@@ -17,6 +17,9 @@
 /* A value of up to this many elements is freed at once, which takes a few microseconds. Larger
  * ones go to the background task. */
 #define FREE_AT_ONCE_MAX 64
+#define FIELDS_AT_ONCE_MAX 256u /* expired ones, by a command that does not need them gone */
+/* With so much waiting for that task, a client that makes copies frees them itself. */
+#define FREEING_BYTES_MAX (8 << 20)
 
 /* True if `name` is the key by which the request was routed, so that its hash is known. */
 static inline bool is_routed(const struct exec *x, struct bytes name)
@@ -146,11 +149,43 @@ static inline bool must_stay(const struct exec *x, uint64_t hash)
     return key_locks_has(&x->shard->locks, hash) || shard_keeps_keys(x->shard->shared);
 }
 
-/* Expires the open key, or the expired fields of its hash. The key may be gone afterwards. */
+/* True if the command's result is the same while expired fields that it does not name are left to the background task. */
+static bool may_leave_fields(const struct exec *x, const struct record *r)
+{
+    if (hash_times(r) <= FIELDS_AT_ONCE_MAX) return false;
+    if (!(x->access & ACCESS_FIELDS))
+        return x->spec != NULL && (x->spec->flags & CMD_NO_VALUE) &&
+               (x->spec->flags & CMD_READONLY) && hash_len(r) > hash_times(r);
+    for (uint32_t i = 2; (x->spec->flags & CMD_WRITE) && i < x->argc; i++)
+        if (hash_is_expired(r, x->argv[i], x->now_ms)) return false;
+    return true;
+}
+
+/* Deletes the expired fields that a write names, which it must not find. */
+static void expire_named_fields(struct exec *x, struct change *c)
+{
+    struct bytes *args = arena_alloc(x->scratch, x->argc * sizeof *args);
+    uint32_t count = 0;
+    args[0] = c->key.name;
+    for (uint32_t i = 2; i < x->argc; i++)
+        if (hash_is_expired(c->e.record, x->argv[i], x->now_ms) &&
+            hash_delete(&c->e.record, x->argv[i]))
+            args[++count] = x->argv[i];
+    stat_bump(&x->shard->stats.expired_fields, count);
+    exec_name_fields(x, args + 1, count, 1);
+    exec_log(x, c, OP_HDEL, args, 1 + count);
+    (void)exec_commit(x, c, NOTIFY_HASH, "hexpired");
+}
+
+/* Expires the open key, or expired fields of its hash. The key may be gone afterwards. */
 static void see_to_due(struct exec *x, struct change *c)
 {
     if (record_expired(c->e.record, x->now_ms))
         exec__expire_open(x, c);
+    else if (may_leave_fields(x, c->e.record))
+        exec__expire_fields(x, c, FIELDS_AT_ONCE_MAX);
+    else if ((x->access & ACCESS_FIELDS) && hash_times(c->e.record) > FIELDS_AT_ONCE_MAX)
+        expire_named_fields(x, c);
     else
         exec__expire_fields(x, c, UINT64_MAX);
 }
@@ -428,6 +463,22 @@ bool exec_open_as(struct exec *x, struct bytes name, enum value_type type, struc
     return false;
 }
 
+bool exec_read_fields(struct exec *x, struct record **record_out)
+{
+    x->access |= ACCESS_FIELDS;
+    bool ok = exec_read_as(x, x->argv[1], VALUE_HASH, record_out);
+    x->access &= (uint8_t)~ACCESS_FIELDS;
+    return ok;
+}
+
+bool exec_open_fields(struct exec *x, struct change *c)
+{
+    x->access |= ACCESS_FIELDS;
+    bool ok = exec_open_as(x, x->argv[1], VALUE_HASH, c);
+    x->access &= (uint8_t)~ACCESS_FIELDS;
+    return ok;
+}
+
 __attribute__((noinline)) static void tell_listeners(struct exec *x, struct change *c,
                                                      enum engine_why why, const struct record *was,
                                                      bool is_there)
@@ -573,10 +624,28 @@ void exec_free_record(struct exec *x, struct record *r)
     shard_free_record(x->shard, r);
 }
 
+void exec_free_copy(struct exec *x, struct record *r)
+{
+    const struct shard *s = x->shard->origin != NULL ? x->shard->origin : x->shard;
+    if (s->shared->freeing < FREEING_BYTES_MAX) {
+        exec_free_record(x, r);
+        return;
+    }
+    while (!value_free_slice(r, UINT32_MAX))
+        continue;
+}
+
 void exec_free_replaced(struct exec *x, const struct change *c, struct record *r)
 {
     db_move_bytes(x->ks, &c->key, -(int64_t)value_bytes(r));
     exec_free_record(x, r);
+}
+
+void exec_free_rebuilt(struct exec *x, const struct change *c, struct record *r)
+{
+    db_move_bytes(x->ks, &c->key, -(int64_t)value_bytes(r));
+    (value_free_cost(r) <= 2 * value_free_cost(c->e.record) ? exec_free_copy : exec_free_record)(x,
+                                                                                                 r);
 }
 
 /* ---- Writing effects to the WAL */

@@ -77,6 +77,7 @@ struct exec_move {
 enum exec_access {
     ACCESS_NO_TOUCH = 1, /* CLIENT NO-TOUCH: reads do not update LRU/LFU. */
     ACCESS_EXPIRED = 2,  /* CLIENT IMPORT-SOURCE: expired keys remain visible. */
+    ACCESS_FIELDS = 32,  /* Set only inside exec_read_fields() and exec_open_fields(). */
     /* The command comes from Redis's AOF or replication stream, where it succeeded. */
     ACCESS_FOREIGN = 64,
     ACCESS_SCOPED = 128, /* WS AUTH: key names carry a prefix that the client does not see. */
@@ -207,6 +208,10 @@ void exec_open(struct exec *x, struct bytes key, struct change *c);
 void exec_open_at(struct exec *x, struct db_key key, struct change *c);
 MUST_CHECK bool exec_open_as(struct exec *x, struct bytes key, enum value_type type,
                              struct change *c);
+/* For the hash in argv[1], if the command is only about fields that it names. Other expired fields may be left in it. A write finds
+ * none that it names, and a read has to ask hash_is_expired(). */
+MUST_CHECK bool exec_read_fields(struct exec *x, struct record **record_out);
+MUST_CHECK bool exec_open_fields(struct exec *x, struct change *c);
 /* Stores c->e.record in the keyspace and notifies watchers. Subscribers get `event`, such as
  * "hset", unless it is NULL. A collection that became empty is deleted instead, with "del" after
  * the event. If an insert finds no memory, it frees the new record, replies the error and
@@ -255,8 +260,13 @@ void exec_touch_removed(struct exec *x, struct change *c);
 void exec_touch_db(struct exec *x, uint8_t db, int32_t with);
 /* Frees a record that is in no table. A large one is freed in slices, so the shard never stalls. */
 void exec_free_record(struct exec *x, struct record *r);
+/* Like exec_free_record(), if the client has just paid for building a value of that size. While the background task is behind,
+ * it is freed at once, so that no pipeline makes copies faster than they go. */
+void exec_free_copy(struct exec *x, struct record *r);
 /* Like exec_free_record(), for the record that c's key had before a commit replaced it. */
 void exec_free_replaced(struct exec *x, const struct change *c, struct record *r);
+/* The same if the command has built the whole new value. See exec_free_copy(). */
+void exec_free_rebuilt(struct exec *x, const struct change *c, struct record *r);
 
 /* ---- blocking commands (block.h)
  *

@@ -2,13 +2,16 @@
  * its keys have pointed. Bits are never cleared. */
 #include "shard/exec/links.h"
 
+#include "shard/base/scope.h"
 #include "shard/exec/cross.h"
+#include "shard/types/engine_value.h"
 
 atomic_bool links_cross_shards;
 const bool *links_need_one_slot;
 links_namer *links_companions;
 _Atomic uint32_t links_shard_count;
 bool (*_Atomic links_txn_has)(const struct exec *x, struct bytes key);
+bool (*links_user_may_use)(struct bytes key);
 static _Atomic uint64_t shards_by_slot[SLOT_COUNT];
 
 void links_note(const struct exec *x, uint16_t slot, struct bytes other)
@@ -51,4 +54,20 @@ enum link_reach links_reach(const struct exec *x, struct bytes key, struct bytes
     uint64_t held = x->cross != NULL ? x->cross->mask : UINT64_C(1) << x->shard->index;
     if (!(held >> slot_shard(slot, x->shards) & 1)) return LINK_NOT_HELD;
     return exec_in_txn(x) && !links_txn_has(x, other) ? LINK_IN_TXN : LINK_REACHED;
+}
+
+bool links_are_allowed(struct exec *x, const struct record *r, struct bytes key)
+{
+    if (!record_is_engine(r) || links_user_may_use == NULL || x->replay ||
+        (x->access & ACCESS_FOREIGN))
+        return true;
+    const struct engine_value *v = engine_value_of(r);
+    struct bytes name;
+    for (uint32_t i = 0; v->type->link != NULL && v->type->link(v, i, &name); i++) {
+        if (links_user_may_use(scope_add(scope_of(key), name, x->scratch))) continue;
+        reply_error(x->reply, "NOPERM the value has a compaction rule with a key that this user "
+                              "may not read and write");
+        return false;
+    }
+    return true;
 }

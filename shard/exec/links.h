@@ -58,6 +58,11 @@ enum link_reach {
 };
 /* Tells whether the command, which names `key`, may read and change `other`. */
 enum link_reach links_reach(const struct exec *x, struct bytes key, struct bytes other);
+/* Tells whether the user of the running command may read and write the key. node/acl sets it. */
+extern bool (*links_user_may_use)(struct bytes key);
+/* A value that names other keys would get at them again if it came back under `key`, as a copy or from a dump. Returns false after
+ * replying that the user lacks the rights to one of them. */
+MUST_CHECK bool links_are_allowed(struct exec *x, const struct record *r, struct bytes key);
 bool exec_in_txn(const struct exec *x);
 
 #endif

@@ -263,7 +263,7 @@ bool exec_put_value(struct exec *x, struct db_key key, struct record *fresh, enu
     if (!exec_commit(x, &to, cls, event)) return false;
     /* The value was built before its key was opened, so add it to the slot's bytes now. */
     db_move_bytes(x->ks, &to.key, (int64_t)value_bytes(fresh));
-    if (old != NULL) exec_free_replaced(x, &to, old);
+    if (old != NULL) exec_free_rebuilt(x, &to, old);
     exec_log_group_begin(x);
     if (old != NULL) exec_log(x, &to, OP_DEL, &to.key.name, 1);
     exec_log_value(x, &to);

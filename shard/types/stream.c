@@ -493,7 +493,8 @@ static void cut_entries(struct stream *s, const struct stream_trim *how, uint64_
 {
     struct stream_iter it;
     struct stream_id from = STREAM_ID_MIN;
-    struct acked_search search = acked_search_of(s);
+    struct acked_search search =
+        how->refs == STREAM_ACKED ? acked_search_of(s) : (struct acked_search){0};
     for (bool again = true; again;) {
         again = false;
         stream_iter_start(s, from, STREAM_ID_MAX, false, &it);
