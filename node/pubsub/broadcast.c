@@ -75,8 +75,10 @@ static void publish_batch(struct cluster_answer *answer, struct worker *w)
         const uint8_t *channel = a->batch.data + at + sizeof head;
         at += sizeof head + head.channel_bytes + head.message_bytes;
         if (at > a->batch.len) break;
-        (void)channel_publish(w, head.sharded ? CHANNEL_SHARD : CHANNEL_PLAIN,
-                              bytes_view(channel, head.channel_bytes),
+        enum channel_kind kind = head.sharded ? CHANNEL_SHARD : CHANNEL_PLAIN;
+        /* A node of an earlier release lets its clients publish on any channel. */
+        if (channel_is_reserved(w, kind, bytes_view(channel, head.channel_bytes))) continue;
+        (void)channel_publish(w, kind, bytes_view(channel, head.channel_bytes),
                               bytes_view(channel + head.channel_bytes, head.message_bytes));
     }
     atomic_fetch_sub(&arrived_bytes, a->batch.len);

@@ -111,6 +111,47 @@ uint64_t channel_publish(struct worker *w, enum channel_kind kind, struct bytes 
     return a.subscribers;
 }
 
+/* Sentinel clients connect to the addresses that these events name, or stop using them. */
+bool channel_is_reserved(const struct worker *w, enum channel_kind kind, struct bytes channel)
+{
+    static const char *const events[] = {"switch-master",
+                                         "redirect-to-master",
+                                         "reset-master",
+                                         "sdown",
+                                         "odown",
+                                         "slave",
+                                         "sentinel",
+                                         "dup-sentinel",
+                                         "monitor",
+                                         "reboot",
+                                         "role-change",
+                                         "convert-to-slave",
+                                         "fix-slave-config",
+                                         "slave-reconf-done",
+                                         "promoted-slave",
+                                         "elected-leader",
+                                         "try-failover",
+                                         "failover-end",
+                                         "failover-end-for-timeout"};
+    if (w->map == NULL || kind != CHANNEL_PLAIN || channel.len == 0 ||
+        (channel.data[0] != '+' && channel.data[0] != '-'))
+        return false;
+    for (size_t i = 0; i < COUNT_OF(events); i++)
+        if (bytes_equal(bytes_view(channel.data + 1, channel.len - 1), bytes_of(events[i])))
+            return true;
+    return false;
+}
+
+void channel__publish_for_client(struct worker *w, enum channel_kind kind, const struct bytes *argv,
+                                 struct reply *reply)
+{
+    if (channel_is_reserved(w, kind, argv[1]))
+        reply_error(reply, "ERR only the cluster publishes on the channels of Sentinel's events: "
+                           "use another channel");
+    else
+        reply_i64(reply, (int64_t)channel_publish_everywhere(w, kind, argv[1], argv[2]));
+}
+
 uint64_t channel_publish_everywhere(struct worker *w, enum channel_kind kind, struct bytes channel,
                                     struct bytes message)
 {
@@ -123,8 +164,7 @@ bool channel_run_in_script(struct shard *s, const struct request *rq, struct rep
 {
     if (rq->spec->script != IN_SCRIPT_PUBLISH) return false;
     enum channel_kind kind = rq->spec->run_conn == channel__publish ? CHANNEL_PLAIN : CHANNEL_SHARD;
-    reply_i64(reply, (int64_t)channel_publish_everywhere(node.workers[s->index], kind, rq->argv[1],
-                                                         rq->argv[2]));
+    channel__publish_for_client(node.workers[s->index], kind, rq->argv, reply);
     return true;
 }
 

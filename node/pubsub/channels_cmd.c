@@ -105,8 +105,7 @@ static void run_sunsubscribe(struct call *c)
 
 static void publish(struct call *c, enum channel_kind kind)
 {
-    struct worker *w = call_conn(c)->worker;
-    reply_i64(c->reply, (int64_t)channel_publish_everywhere(w, kind, c->argv[1], c->argv[2]));
+    channel__publish_for_client(call_conn(c)->worker, kind, c->argv, c->reply);
 }
 
 void channel__publish(struct call *c)

@@ -14,4 +14,10 @@ void channel__spublish(struct call *c);
 void cluster_publish(const struct worker *w, bool sharded, struct bytes channel,
                      struct bytes message);
 
+/* True for a channel on which only the cluster publishes. */
+bool channel_is_reserved(const struct worker *w, enum channel_kind kind, struct bytes channel);
+/* Runs PUBLISH or SPUBLISH with these arguments. */
+void channel__publish_for_client(struct worker *w, enum channel_kind kind, const struct bytes *argv,
+                                 struct reply *reply);
+
 #endif
