@@ -8,7 +8,10 @@
 #define ELEMENTS_MAX (1u << VSET_NUMBER_BITS)
 #define UNINDEXED_MAX 256u /* a scan of so many costs no more than a search */
 #define PUTS_PER_SLICE 8u
-#define CODED_DIM_MIN 33u /* shorter vectors lie too close together for codes of 4 bits */
+#define FREED_PER_SLICE 256u
+#define SHRUNK_SHARE 4u
+#define RENUMBERED_MAX 65536u /* elements; it is done in one step */
+#define CODED_DIM_MIN 33u     /* shorter vectors lie too close together for codes of 4 bits */
 /* A VADD may have to wait for one insertion, whose cost grows with these. */
 #define INDEX_M_MAX 128u
 #define INDEX_EF_MAX 1000u
@@ -88,10 +91,57 @@ bool vset_index_next(struct vset *s)
     return true;
 }
 
+/* ---- shrinking. The index and the slots are as large as the set has ever been, so one that has lost most of its elements numbers
+ * the rest anew, and indexes them again. */
+
+static void begin_fields(struct vset *s, const struct vset_element *changed);
+
+static bool is_shrunk(const struct vset *s)
+{
+    return s->slots_count > UNINDEXED_MAX && s->names.count < s->slots_count / SHRUNK_SHARE &&
+           s->names.count <= RENUMBERED_MAX && s->with_attributes <= RENUMBERED_MAX / 8 &&
+           !s->frozen && s->readers == NULL && s->narrowings == NULL && s->links.records.len == 0;
+}
+
+static void renumber(struct vset *s)
+{
+    uint32_t count = 0, cap = 4;
+    for (uint32_t i = 0; i < s->slots_count; i++) {
+        struct vset_element *e = vset_at(s, i);
+        if (e != NULL) s->slots[e->number = count++] = (uintptr_t)e;
+    }
+    while (cap < count)
+        cap *= 2;
+    s->slots =
+        mem_resize(MEM_ENGINE, s->slots, s->slots_cap * sizeof *s->slots, cap * sizeof *s->slots);
+    s->slots_count = count;
+    s->slots_cap = cap;
+    s->first_free = s->indexed = 0;
+    s->old_index = s->index;
+    s->index = NULL;
+    while (s->fields != NULL && !vset_fields_free_slice(s->fields, UINT32_MAX))
+        continue;
+    if (s->fields != NULL) mem_free(MEM_ENGINE, s->fields, sizeof *s->fields);
+    s->fields = NULL;
+    if (count > 0) begin_fields(s, vset_at(s, 0));
+}
+
+/* True: it is gone. */
+static bool free_old_index(struct vset *s, uint32_t max)
+{
+    if (s->old_index != NULL && !vectors_free_slice(s->old_index, &s->index_freed, max))
+        return false;
+    if (s->old_index != NULL) s->index_freed = 0;
+    s->old_index = NULL;
+    return true;
+}
+
 bool vset_work(struct engine_value *v, uint32_t budget_us)
 {
     struct vset *s = vset_of(v);
     uint32_t given = 0;
+    if (s->old_index == NULL && is_shrunk(s)) renumber(s);
+    if (!free_old_index(s, FREED_PER_SLICE)) return true;
     if (s->index != NULL && vectors_work(s->index, budget_us)) return true;
     while (given < PUTS_PER_SLICE && vset_index_next(s))
         given++;
@@ -279,6 +329,7 @@ bool vset_free_slice(struct engine_value *v, uint32_t max)
     struct vset *s = vset_of(v);
     while (s->readers != NULL)
         s->readers->stop(s->readers);
+    if (!free_old_index(s, max)) return false;
     if (s->index != NULL && !vectors_free_slice(s->index, &s->index_freed, max)) return false;
     s->index = NULL;
     if (s->fields != NULL && !vset_fields_free_slice(s->fields, max)) return false;

@@ -33,6 +33,7 @@ struct vset {
     uint32_t slots_count, slots_cap;
     uint32_t first_free;        /* its number + 1; 0: none */
     struct vectors *index;      /* NULL: the set has always been small */
+    struct vectors *old_index;  /* It is being freed, after the set has shrunk. */
     struct buf signs;           /* room for vset_index_source() */
     struct vset_fields *fields; /* NULL until a set that is not small has attributes. */
     struct vset_narrowing *narrowings;
