@@ -105,6 +105,14 @@ static void count_docs(struct engine_state *e, struct index *ix)
     ix->counted_docs = ix->docs.count;
 }
 
+void search_count_bytes(struct engine_state *e, struct index *ix)
+{
+    int64_t grown = (int64_t)(index_bytes(ix) - ix->counted_bytes);
+    ix->counted_bytes += (uint64_t)grown;
+    e->index_bytes += (uint64_t)grown;
+    workspace_count_index(engine_shard(e->host), ix->def->name, grown);
+}
+
 void search_give_work(struct engine_state *e, struct index *ix)
 {
     if (ix->is_busy) return;
@@ -400,10 +408,7 @@ static bool work_on(struct engine_state *e, struct index *ix, uint64_t until, ui
     /* A saved graph may wait for the end of the scan. */
     more |= scanned || index_work(ix, budget_us);
     if (unlikely(ix->built_docs > 0 || ix->lacks_checkpoint) && !ix->scans) words_note_built(ix);
-    int64_t grown = (int64_t)(index_bytes(ix) - ix->counted_bytes);
-    ix->counted_bytes += (uint64_t)grown;
-    e->index_bytes += (uint64_t)grown;
-    workspace_count_index(engine_shard(e->host), ix->def->name, grown);
+    search_count_bytes(e, ix);
     return more;
 }
 

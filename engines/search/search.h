@@ -23,6 +23,7 @@ struct dictionary {
     uint8_t db;
     struct bytes name; /* behind it */
     struct lexicon words;
+    uint64_t counted_bytes;
 };
 
 #define SAVED_KEYS 8u /* keys that a command has open at the same time: two */
@@ -115,6 +116,8 @@ void graphs_close(struct engine_state *e);
 /* An index has entered the catalog, or has left it. `scans`: all keys are to be read into it, in `work`. */
 void search_entered(struct engine_state *e, struct index *ix, bool scans);
 void search_left(struct engine_state *e, const struct index *ix);
+/* Brings the index's share of the statistics and of its workspace's quota up to date. */
+void search_count_bytes(struct engine_state *e, struct index *ix);
 void search_give_work(struct engine_state *e, struct index *ix);
 /* Begins the idle time of a TEMPORARY index again. */
 void search_keep_alive(struct index *ix);

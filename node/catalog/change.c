@@ -6,6 +6,7 @@
 #include "node/cluster/handover.h"
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
+#include "shard/base/scope.h"
 
 /* How long a change may wait for its turn, in this queue and against other nodes. */
 #define PATIENCE_MS 10000u
@@ -107,6 +108,27 @@ static void run_planner(struct pending *c, planner *run)
     c->destroys |= p.destroys;
 }
 
+/* True if a workspace's change would pass its own share, or the one of all workspaces. */
+static bool passes_share(const struct pending *c, int64_t more, int64_t more_bytes)
+{
+    const struct defs *base = catalog__wanted;
+    struct bytes scope = scope_of(def_word(c->request, 1));
+    int64_t own = more, own_bytes = more_bytes, all = more, all_bytes = more_bytes;
+    if (scope.len == 0 || !c->kind->is_data || (more <= 0 && more_bytes <= 0)) return false;
+    for (uint32_t i = 0; i < base->count; i++) {
+        const struct def *d = base->at[i];
+        if (def_kind(d) == DEF_DROPPED || scope_of(def_word(d, 0)).len == 0) continue;
+        bool is_own = scope_holds(scope, d->words[0]);
+        all++;
+        all_bytes += (int64_t)d->value.len;
+        own += is_own;
+        own_bytes += is_own ? (int64_t)d->value.len : 0;
+    }
+    return (more > 0 && (own > DATA_COUNT_MAX / 8 || all > DATA_COUNT_MAX / 8 * 7)) ||
+           (more_bytes > 0 &&
+            (own_bytes > DATA_BYTES_MAX / 8 || all_bytes > DATA_BYTES_MAX / 8 * 7));
+}
+
 static const char *size_fault(const struct pending *c)
 {
     const struct defs *base = catalog__wanted;
@@ -120,6 +142,9 @@ static const char *size_fault(const struct pending *c)
         more += (d->count > 0) - (old != NULL);
         more_bytes += (int64_t)d->value.len - (old != NULL ? (int64_t)old->value.len : 0);
     }
+    if (passes_share(c, more, more_bytes))
+        return "ERR a workspace may have an eighth of the cluster's definitions (7,168, of 24 MiB "
+               "in all), and all workspaces together seven eighths. Drop some first";
     bool full = (more > 0 && base->count + more > DATA_COUNT_MAX) ||
                 (more_bytes > 0 && base->bytes + (uint64_t)more_bytes > DATA_BYTES_MAX);
     return full && c->kind->is_data ? "ERR the cluster has no room for more definitions (57,344, "

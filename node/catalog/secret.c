@@ -56,7 +56,7 @@ static void add_admin(void *admins, struct bytes hash)
     struct admins *a = admins;
     a->is_open |= hash.len == 0;
     a->has_password |= bytes_equal(hash, bytes_view(a->password_hash, SHA256_TEXT));
-    if (hash.len > 0) add_key(&a->keys, bus_secret_of(hash));
+    if (hash.len > 0 && a->keys.count < BUS_KEYS_MAX) add_key(&a->keys, bus_secret_of(hash));
 }
 
 static void add_secrets(const struct defs *list, struct bus_keys *out)

@@ -101,12 +101,29 @@ static const char *charge(struct conn *c, const struct workspace *ws, const stru
     return refusal;
 }
 
+#define DIMENSION_BYTES 16u
+#define VECTOR_FIELD_BYTES 1024u
+
+/* Estimates the memory of a definition. Every shard keeps its words, and a vector field has a rotation of its dimensions. */
+static int64_t definition_bytes(const struct request *rq)
+{
+    uint64_t bytes = 2 * (uint64_t)rq->wire_bytes * node.shards, dimensions;
+    for (uint32_t i = 2; i + 1 < rq->argc; i++)
+        if (bytes_is(rq->argv[i], "DIM") && num_parse_u64(rq->argv[i + 1], &dimensions) &&
+            dimensions <= UINT16_MAX)
+            bytes += DIMENSION_BYTES * dimensions + VECTOR_FIELD_BYTES * node.shards;
+    return (int64_t)bytes;
+}
+
 /* Checks the BYTES quota for an index or dictionary. All shards create it and must agree, so
  * this is decided here, once. */
-static const char *refuse_definition(const struct workspace *ws, const struct request *rq)
+static const char *refuse_definition(struct conn *c, const struct workspace *ws,
+                                     const struct request *rq)
 {
-    if (rq->spec->proxy != VIA_CATALOG || !(rq->spec->flags & CMD_DENYOOM) ||
-        workspace_exceeded(ws, (struct workspace_usage){.bytes = rq->wire_bytes}) == QUOTAS)
+    if (rq->spec->proxy != VIA_CATALOG || !(rq->spec->flags & CMD_DENYOOM)) return NULL;
+    struct binding *b = workspace__binding(c);
+    b->defining += definition_bytes(rq);
+    if (workspace_exceeded(ws, (struct workspace_usage){.bytes = b->defining}) == QUOTAS)
         return NULL;
     ws->totals->refusals++;
     (void)snprintf(refusal, sizeof refusal,
@@ -132,10 +149,11 @@ static const char *rewrite(struct conn *c, struct request *rq)
         return NULL;
     }
     workspace__binding(c)->waits = false;
+    if (!(c->flags & CONN_MULTI)) workspace__binding(c)->defining = 0;
     if (!conn_is_peer(c)) { /* For a forwarded request, the client's own node has done this. */
         if (!workspace__has_turn(c, ws)) return NULL;
         const char *error = confine(rq, scope, &w->args);
-        if (error == NULL) error = refuse_definition(ws, rq);
+        if (error == NULL) error = refuse_definition(c, ws, rq);
         if (error == NULL) error = charge(c, ws, rq->spec);
         if (error != NULL) return error;
     }

@@ -16,6 +16,7 @@ struct binding { /* The state of a bound connection. */
     uint64_t flush;   /* conn.commands of the flush that this connection runs in slices, or 0. */
     uint64_t pass;    /* The loop iteration of its last request. */
     uint64_t traffic; /* Its bytes in and out at its last request. */
+    int64_t defining; /* The estimated bytes of the definitions that its MULTI has queued. */
     bool waits;       /* The connection waits for a flush to end. */
     bool waits_for_turn, is_counted;
 };

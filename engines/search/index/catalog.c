@@ -217,7 +217,7 @@ static void clear(struct engine_state *e)
     graphs_forget(e);
     while (e->indexes != NULL)
         drop_index(e, e->indexes->def->db, e->indexes->def->name);
-    dicts_free(e);
+    dicts_drop_scope(e, BYTES_LIT(""));
     e->version = 0;
 }
 
@@ -349,6 +349,7 @@ static void run_define(struct exec *x, const struct bytes *argv, uint32_t argc)
         past_retain(x, def, true);
         exec_log_group_end(x);
         define(e, def);
+        search_count_bytes(e, catalog_look(e, x->key.db, x->argv[1]));
         listen(e);
         reply_ok(x->reply);
     }

@@ -2,6 +2,8 @@
 #include "engines/search/records.h"
 #include "engines/search/search.h"
 #include "engines/search/text/words.h"
+#include "engines/workspace/workspace.h"
+#include "shard/exec/engines.h"
 
 static struct dictionary **find(struct engine_state *e, uint8_t db, struct bytes name)
 {
@@ -29,12 +31,30 @@ bool dict_has(const struct dictionary *d, struct bytes word)
     return lexicon_next(&at, &next) != NULL && bytes_equal(next, word);
 }
 
+/* A workspace's dictionaries count toward its quota, as its indexes do. */
+static void count_bytes(struct engine_state *e, struct dictionary *d, uint64_t bytes)
+{
+    workspace_count_index(engine_shard(e->host), d->name, (int64_t)(bytes - d->counted_bytes));
+    d->counted_bytes = bytes;
+}
+
+static void recount(struct engine_state *e, struct dictionary *d)
+{
+    count_bytes(e, d, sizeof *d + d->name.len + lexicon_bytes(&d->words));
+}
+
 static void drop(struct dictionary **link)
 {
     struct dictionary *d = *link;
     *link = d->next;
     lexicon_free(&d->words);
     mem_free(MEM_ENGINE, d, sizeof *d + d->name.len);
+}
+
+static void uncount_and_drop(struct engine_state *e, struct dictionary **link)
+{
+    count_bytes(e, *link, 0);
+    drop(link);
 }
 
 static struct dictionary *make(struct engine_state *e, uint8_t db, struct bytes name)
@@ -58,6 +78,7 @@ uint32_t dicts_add(struct engine_state *e, uint8_t db, const struct bytes *argv,
         lexicon_add(&d->words, argv[i], d); /* any pointer: only the bytes matter */
         count++;
     }
+    recount(e, d);
     return count;
 }
 
@@ -71,20 +92,21 @@ uint32_t dicts_remove(struct engine_state *e, uint8_t db, const struct bytes *ar
         lexicon_remove(&(*link)->words, argv[i]);
         count++;
     }
-    if ((*link)->words.count == 0) drop(link);
+    recount(e, *link);
+    if ((*link)->words.count == 0) uncount_and_drop(e, link);
     return count;
 }
 
 void dicts_drop(struct engine_state *e, const struct dictionary *d)
 {
-    drop(find(e, d->db, d->name));
+    uncount_and_drop(e, find(e, d->db, d->name));
 }
 
 void dicts_drop_scope(struct engine_state *e, struct bytes scope)
 {
     for (struct dictionary **link = &e->dictionaries; *link != NULL;) {
         if (scope_holds(scope, (*link)->name))
-            drop(link);
+            uncount_and_drop(e, link);
         else
             link = &(*link)->next;
     }

@@ -722,6 +722,7 @@ uint64_t index_idle_ms(const struct index *ix)
 uint64_t index_bytes(const struct index *ix)
 {
     uint64_t bytes = sizeof *ix + definition_bytes(ix->def) + docs_bytes(&ix->docs);
+    bytes += lexicon_bytes(&ix->synonyms.by_word) + lexicon_bytes(&ix->synonyms.by_group);
     if (ix->text != NULL) bytes += text_bytes(ix->text);
     for (uint32_t i = 0; i < ix->def->fields_count; i++) {
         enum field_kind kind = ix->def->fields[i].kind;

@@ -12,6 +12,7 @@ void index_add_synonyms(struct index *ix, const struct bytes *argv, uint32_t arg
         uint8_t folded[WORD_BYTES_MAX];
         synonyms_add(&ix->synonyms, argv[0], bytes_view(folded, word_fold(argv[i], folded)));
     }
+    search_count_bytes(ix->engine, ix);
 }
 
 const char *search_synonyms_fault(struct bytes group, const struct bytes *words, uint32_t count)
