@@ -251,3 +251,16 @@ void output_end(void)
     if (output_format == OUTPUT_JSON) puts("}");
     fflush(stdout);
 }
+
+struct output_name output_name(struct bytes name)
+{
+    struct output_name shown;
+    struct buf escaped = {.tag = MEM_CONN};
+    output_escape(
+        &escaped,
+        bytes_view(name.data, name.len < sizeof shown.text ? name.len : sizeof shown.text), false);
+    snprintf(shown.text, sizeof shown.text, "%.*s", (int)escaped.len,
+             escaped.len > 0 ? (const char *)escaped.data : "");
+    buf_free(&escaped);
+    return shown;
+}

@@ -51,5 +51,10 @@ void output_clear_screen(void);      /* if tables go to a terminal */
 void output_style(enum style style); /* for what is printed next, if colours are on */
 /* Appends bytes so that they cannot steer a terminal: UTF-8 stays, the rest becomes \n, \xff. `quoted`: as the shell reads it. */
 void output_escape(struct buf *out, struct bytes text, bool quoted);
+/* The same for a name in a message, as in printf("%s", output_name(key).text). A long one is cut. */
+struct output_name {
+    char text[256];
+};
+struct output_name output_name(struct bytes name);
 
 #endif

@@ -56,7 +56,7 @@ static void step_issue(struct store *s, struct step *step)
     s->op.done = step_next;
     switch (step->kind) {
     case STEP_OPEN:
-        ops->open(io, &s->op, s->path[step->target], step->flags, 0644);
+        ops->open(io, &s->op, s->path[step->target], step->flags, 0600);
         return;
     case STEP_ALLOCATE:
         ops->fallocate(io, &s->op, fd, 0, step->len);
@@ -141,7 +141,7 @@ static int64_t step_block(struct store *s, struct step *step)
     struct iovec rest;
     switch (step->kind) {
     case STEP_OPEN:
-        return ops->file_open(io, s->path[step->target], step->flags, 0644);
+        return ops->file_open(io, s->path[step->target], step->flags, 0600);
     case STEP_ALLOCATE: /* the table has no blocking one */
         return -EOPNOTSUPP;
     case STEP_WRITE:

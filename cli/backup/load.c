@@ -2,6 +2,7 @@
 
 #include "cli/backup/store.h"
 #include "cli/copy/definitions.h"
+#include "cli/output.h"
 #include "shard/base/clock.h"
 #include "shard/base/num.h"
 #include "shard/rdb/types.h"
@@ -237,7 +238,7 @@ static void await_index(struct load *l, const struct wal_record *u)
             fields_get(SINK_CALL(l->sink, l->sink->lanes, u->db, BYTES_LIT("FT.INFO"), u->args[1]),
                        "indexing");
         if (busy->integer == 0 && busy->number == 0 && !bytes_is(busy->text, "1")) return;
-        cli_progress("the index %.*s is being built", BYTES_ARG(u->args[1]));
+        cli_progress("the index %s is being built", output_name(u->args[1]).text);
         cli_sleep(0.02);
     }
 }
@@ -262,7 +263,7 @@ void load_finish(struct load *l)
         if (l->merges && merge_definition(l, &u)) continue;
         if (!definition_apply(l->sink, &u, true) && u.engine == ENGINE_SEARCH &&
             u.kind == SEARCH_INDEX)
-            fprintf(stderr, "the target keeps its own index %.*s\n", BYTES_ARG(u.args[1]));
+            fprintf(stderr, "the target keeps its own index %s\n", output_name(u.args[1]).text);
     }
     for (size_t at = 0; !l->kept_history && !l->merges && next_record(l, &at, &u);) {
         has_rules |= u.engine == ENGINE_HISTORY;

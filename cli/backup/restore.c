@@ -5,6 +5,7 @@
 
 #include "cli/backup/claims.h"
 #include "cli/backup/load.h"
+#include "cli/backup/sealed.h"
 #include "cli/backup/stage.h"
 #include "cli/moon.h"
 #include "cli/output.h"
@@ -437,7 +438,8 @@ static enum cli_exit run(struct restore *r)
     if (r->workspace != NULL) take_workspace(r, bytes_of(r->workspace));
     code = check_target(r);
     if (code != CLI_OK) return code;
-    if (manifest_is_encrypted(&r->backup->manifest) && moon_key_file == NULL) {
+    struct manifest *m = &r->backup->manifest;
+    if ((manifest_is_encrypted(m) || sealed_is(&m->users)) && moon_key_file == NULL) {
         struct bytes path =
             fields_get(PEER_TRY(&r->load.sink->entry, "CONFIG", "GET", "encryption-key-file"),
                        "encryption-key-file")
@@ -447,6 +449,10 @@ static enum cli_exit run(struct restore *r)
             return cli_fail(CLI_REFUSED, "Give the file with its key by --key-file.",
                             "restore: the backup is encrypted");
     }
+    if (!r->data_only &&
+        !(sealed_open(&m->users, moon_key_file) && sealed_open(&m->settings, moon_key_file)))
+        return cli_fail(CLI_REFUSED, "Give the file with its key by --key-file.",
+                        "restore: the backup is encrypted with another key");
     show_plan(r);
     if (r->dry_run) return CLI_OK;
     bool destroys = r->replaces && (r->live > 0 || r->workspace != NULL);

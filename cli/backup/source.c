@@ -49,6 +49,8 @@ void sources_close(struct sources *list)
 {
     mem_free(MEM_CONN, list->all, list->members.count * sizeof *list->all);
     members_free(&list->members);
+    sealed_forget(&list->users);
+    sealed_forget(&list->settings);
     peer_forget(list->node);
 }
 
@@ -213,9 +215,11 @@ void sources_read_definitions(struct sources *list, struct manifest *m)
     m->users.len = m->settings.len = 0;
     for (uint32_t i = 0; i < users->count; i++)
         buf_addf(&m->users, "%.*s\n", BYTES_ARG(users->items[i].text));
+    sealed_make(list->node, &list->users, &m->users);
     if (!list->members.cluster) return;
     const struct resp_value *settings = PEER_CALL(list->node, "CLUSTER", "DEFINITIONS", "SETTINGS");
     for (uint32_t i = 0; settings->type == RESP_MAP && i < settings->count; i++)
         buf_addf(&m->settings, "%.*s %.*s\n", BYTES_ARG(settings->items[2 * i].text),
                  BYTES_ARG(settings->items[2 * i + 1].text));
+    sealed_make(list->node, &list->settings, &m->settings);
 }

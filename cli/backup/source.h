@@ -4,6 +4,7 @@
 #define MOON_CLI_BACKUP_SOURCE_H
 
 #include "cli/backup/manifest.h"
+#include "cli/backup/sealed.h"
 #include "cli/members.h"
 
 #define SOURCE_LEASE_S 600u /* A node keeps its log so long for a reader that is silent. */
@@ -25,6 +26,7 @@ struct sources {
     uint64_t token; /* of the leases */
     double max_rate, begun_s, leased_s;
     uint64_t read_bytes;
+    struct sealing users, settings;
 };
 /* Finds the primaries. One without slots that cannot be reached is left out. */
 void sources_open(struct sources *list, struct peer *node, uint64_t token);

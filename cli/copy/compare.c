@@ -2,6 +2,7 @@
 
 #include <stdio.h>
 
+#include "cli/output.h"
 #include "shard/base/xxh3.h"
 
 #define SAMPLE_KEYS_MAX 1000u
@@ -106,7 +107,8 @@ static void compare_key(struct pair *p, struct bytes key, struct comparison *c)
     if (is_equal(p)) return;
     cli_sleep(0.005);
     if (!is_equal(p) && c->differing++ == 0)
-        snprintf(c->example, sizeof c->example, "%.*s", BYTES_ARG(buf_bytes(&p->key)));
+        snprintf(c->example, sizeof c->example, "%.*s", (int)sizeof c->example - 1,
+                 output_name(buf_bytes(&p->key)).text);
 }
 
 /* ---- Batches. Each step is one pipeline to the source and one to each primary of the target. */

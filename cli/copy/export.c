@@ -9,6 +9,7 @@
 #include "cli/backup/store.h"
 #include "cli/copy/definitions.h"
 #include "cli/copy/for_redis8.h"
+#include "cli/output.h"
 #include "shard/base/clock.h"
 #include "shard/base/crc.h"
 #include "shard/rdb/types.h"
@@ -64,7 +65,8 @@ static void count_kind(struct export *e, const char *name, struct bytes key)
         return;
     }
     snprintf(fresh.name, sizeof fresh.name, "%s", name);
-    snprintf(fresh.example, sizeof fresh.example, "%.*s", BYTES_ARG(key));
+    snprintf(fresh.example, sizeof fresh.example, "%.*s", (int)sizeof fresh.example - 1,
+             output_name(key).text);
     buf_add(&e->kinds, &fresh, sizeof fresh);
 }
 

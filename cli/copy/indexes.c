@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "cli/copy/definitions.h"
+#include "cli/output.h"
 #include "shard/base/num.h"
 
 #define PROBE_INDEX "moonctl-import-probe"
@@ -86,8 +87,8 @@ bool indexes_replay(struct sink *s, uint32_t db, const struct bytes *argv, uint3
     if (name == NULL || argc < 2) return false;
     struct bytes error = run(s, db, name, argv, argc);
     if (error.len > 0)
-        fprintf(stderr, "WARNING: %s %.*s of the source does not come along: %.*s\n", name,
-                BYTES_ARG(argv[1]), BYTES_ARG(error));
+        fprintf(stderr, "WARNING: %s %s of the source does not come along: %.*s\n", name,
+                output_name(argv[1]).text, BYTES_ARG(error));
     return true;
 }
 

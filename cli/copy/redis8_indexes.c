@@ -6,6 +6,7 @@
 #include "cli/backup/store.h"
 #include "cli/copy/definitions.h"
 #include "cli/copy/for_redis8.h"
+#include "cli/output.h"
 #include "shard/base/scope.h"
 #include "shard/rdb/indexes.h"
 #include "shard/rdb/module.h"
@@ -65,7 +66,7 @@ static bool add_index(const struct kept_definitions *k, const struct wal_record 
     if (synonyms.len > 0) qsort(synonyms.data, ix.synonyms_count, sizeof *ix.synonyms, by_word);
     const char *refusal = rdb_save_index(out, &ix);
     if (refusal != NULL)
-        fprintf(stderr, "left out: the index %.*s, since %s\n", BYTES_ARG(name), refusal);
+        fprintf(stderr, "left out: the index %s, since %s\n", output_name(name).text, refusal);
     buf_free(&aliases);
     buf_free(&synonyms);
     return refusal == NULL;

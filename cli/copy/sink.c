@@ -2,6 +2,7 @@
 
 #include <stdio.h>
 
+#include "cli/output.h"
 #include "shard/base/num.h"
 
 #define SEND_BYTES (64u << 10)
@@ -117,7 +118,7 @@ static void take_error(struct sink *s, struct bytes error, struct bytes what, bo
     (void)peer_fail(&s->entry, peer_exit_of(error),
                     fields_skip(&rest, "OOM ") ? "Give the target more memory, or more primaries."
                                                : NULL,
-                    "the target refuses %.*s%s: %.*s", BYTES_ARG(what),
+                    "the target refuses %s%s: %.*s", output_name(what).text,
                     is_batch ? " or another key of its slot" : "", BYTES_ARG(error));
 }
 

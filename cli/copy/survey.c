@@ -7,6 +7,7 @@
 #include "cli/copy/definitions.h"
 #include "cli/copy/import.h"
 #include "cli/copy/indexes.h"
+#include "cli/output.h"
 
 #define PROBE_KEY "{moonctl-import}:probe"
 
@@ -48,7 +49,7 @@ static void count_type(struct survey *s, struct peer *p, struct bytes type, stru
                   ->type != RESP_ERROR;
     (void)SINK_CALL(s->target, l, 0, BYTES_LIT("UNLINK"), BYTES_LIT(PROBE_KEY));
     snprintf(t.name, sizeof t.name, "%.*s", BYTES_ARG(type));
-    snprintf(t.example, sizeof t.example, "%.*s", BYTES_ARG(key));
+    snprintf(t.example, sizeof t.example, "%.*s", (int)sizeof t.example - 1, output_name(key).text);
     buf_add(&s->types, &t, sizeof t);
 }
 
@@ -98,7 +99,7 @@ static void print_names(const char *what, const struct resp_value *names, const 
     uint32_t count = 0;
     for (uint32_t i = 0; i < names->count; i++)
         if (!bytes_is(names->items[i].text, except))
-            printf("%s %.*s", count++ == 0 ? what : ",", BYTES_ARG(names->items[i].text));
+            printf("%s %s", count++ == 0 ? what : ",", output_name(names->items[i].text).text);
     if (count > 0) putchar('\n');
 }
 
@@ -162,7 +163,7 @@ static void print_refused_indexes(struct survey *s)
         if (argc < 2 || !bytes_is(argv[0], "FT.CREATE")) continue;
         struct bytes error = indexes_try(s->target, argv, argc);
         if (error.len > 0)
-            printf("  the search index %.*s: %.*s\n", BYTES_ARG(argv[1]), BYTES_ARG(error));
+            printf("  the search index %s: %.*s\n", output_name(argv[1]).text, BYTES_ARG(error));
         for (uint32_t i = 0; i < all->count; i++)
             tried[i] |= bytes_equal(all->items[i].text, argv[1]);
     }

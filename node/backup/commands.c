@@ -1,11 +1,13 @@
 /* node/backup/commands.c: the command specs with which moonctl backs up and restores a node;
- * BACKUP.STATE, BACKUP.HOLD and BACKUP.NOTE; and the backup fields of INFO. They run on the
+ * BACKUP.STATE, BACKUP.HOLD, BACKUP.SEAL and BACKUP.NOTE; and the backup fields of INFO. They run on the
  * connection's worker. */
 #include "node/commands.h"
 
 #include "node/admin/info.h"
 #include "node/backup/backup.h"
 #include "node/persistence/notes.h"
+#include "shard/base/budget.h"
+#include "shard/rt/cipher.h"
 
 #define LEASE_SECONDS_MAX 86400u
 #define ERR_LEASES "TRYAGAIN too many backups hold this node's WAL"
@@ -165,6 +167,20 @@ static void run_note(struct call *c)
     reply_ok(c->reply);
 }
 
+/* ---- BACKUP.SEAL text */
+
+static void run_seal(struct call *c)
+{
+    struct buf sealed = {.tag = MEM_REPLY};
+    if (!cipher_writes())
+        reply_null(c->reply);
+    else if (cipher_seal(&sealed, c->argv[1]))
+        reply_bulk(c->reply, buf_bytes(&sealed));
+    else
+        reply_error(c->reply, ERR_BUDGET);
+    buf_free(&sealed);
+}
+
 static void tell_age(struct info_writer *w, const char *name, enum note note)
 {
     int64_t us = note_get(note), age_s = (clock_wall_us(&clock_real) - us) / 1000000;
@@ -190,6 +206,8 @@ static const struct cmd_spec rows[] = {
      .summary = "Returns frames of the WAL as they are on disk.", .syntax = "generation shard from to until-microseconds"},
     {.name = "BACKUP.NOTE", .run_conn = run_note, .arity = 3, ASKS, .complexity = "O(1)",
      .summary = "Records the times of the last backup and of the archive, for INFO and the metrics.", .syntax = "backup-microseconds archive-microseconds"},
+    {.name = "BACKUP.SEAL", .run_conn = run_seal, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_MULTI | CMD_STALE | CMD_SKIP_SLOWLOG, .spread = SPREAD_CONN, .rights = NEEDS_CAPTURE,
+     OF_BACKUP, .complexity = "O(N), N the bytes", .tips = "nondeterministic_output", .summary = "Encrypts the users or settings of a backup with the key of encryption at rest.", .syntax = "text"},
     {.name = "BACKUP.APPLY", .run = backup_run_apply, .arity = -4, .flags = CMD_WRITE | CMD_DENYOOM | CMD_ADMIN | CMD_NOSCRIPT, .keys = {1, 1, 1}, .spread = SPREAD_KEY,
      .key_flags = KEY_RW | KEY_UPDATE, OF_BACKUP, .proxy = VIA_SLOT, .rights = NEEDS_RETAIN, .complexity = "O(N), N the size of the change",
      .summary = "Applies a WAL record of another node that no other command can express.", .syntax = "key engine opcode [argument [argument ...]]"},

@@ -9,6 +9,7 @@
 
 #include <semaphore.h>
 #include <stdio.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "cluster/membership/membership.h"
@@ -119,6 +120,8 @@ static bool open_part(struct worker *w)
     if (w->index != 0) return true;
     char why[768] = "";
     (void)snprintf(dir, sizeof dir, "%s/raft", node.dir);
+    /* It holds the cluster's secret, and 0.1.0 wrote its files for everybody to read. It may not exist yet. */
+    (void)chmod(dir, 0700);
     enum rc rc =
         config.cluster_enabled ? open_thread(why, sizeof why) : open_solo(w, why, sizeof why);
     if (rc == RC_OK) return true;

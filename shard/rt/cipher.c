@@ -190,3 +190,30 @@ enum rc cipher_decrypt(struct cipher **c, const uint8_t head[static CIPHER_HEAD_
     ok &= EVP_CIPHER_CTX_ctrl((*c)->ctx, EVP_CTRL_GCM_SET_TAG, CIPHER_TAG_BYTES, expected);
     return ok == 1 && EVP_CipherFinal_ex((*c)->ctx, out + n, &n) == 1 ? RC_OK : RC_CORRUPT;
 }
+
+/* No file has this beside its text, so what a client has had sealed cannot pass for a part of one. */
+#define ABOUT_SEALED BYTES_LIT("moon sealed text")
+
+bool cipher_seal(struct buf *out, struct bytes text)
+{
+    if (!buf_try_room(out, CIPHER_BYTES + text.len)) return false;
+    uint8_t *head = out->data + out->len, *body = head + CIPHER_HEAD_BYTES;
+    struct cipher *c = cipher_new(head);
+    if (text.len > 0) memcpy(body, text.data, text.len);
+    cipher_encrypt(c, 0, ABOUT_SEALED, body, text.len, body + text.len);
+    cipher_free(c);
+    out->len += CIPHER_BYTES + text.len;
+    return true;
+}
+
+enum rc cipher_unseal(struct buf *out, struct bytes sealed)
+{
+    if (sealed.len < CIPHER_BYTES) return RC_CORRUPT;
+    struct bytes text = bytes_view(sealed.data + CIPHER_HEAD_BYTES, sealed.len - CIPHER_BYTES);
+    struct cipher *c = NULL;
+    enum rc rc = cipher_decrypt(&c, sealed.data, 0, ABOUT_SEALED, text, text.data + text.len,
+                                buf_room(out, text.len + 1));
+    cipher_free(c);
+    if (rc == RC_OK) out->len += text.len;
+    return rc;
+}

@@ -32,6 +32,10 @@ MUST_CHECK enum rc cipher_decrypt(struct cipher **c, const uint8_t head[static C
                                   const uint8_t tag[static CIPHER_TAG_BYTES], uint8_t *out);
 void cipher_free(struct cipher *c); /* NULL: nothing */
 
+/* One text by itself, with head and tag. Both append to `out`. False: out of memory. The errors are those of cipher_decrypt(). */
+MUST_CHECK bool cipher_seal(struct buf *out, struct bytes text);
+MUST_CHECK enum rc cipher_unseal(struct buf *out, struct bytes sealed);
+
 #define CIPHER_HMAC_BYTES 32u
 void cipher_hmac(struct bytes key, struct bytes text,
                  uint8_t out[static CIPHER_HMAC_BYTES]); /* with SHA-256 */
