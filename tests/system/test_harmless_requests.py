@@ -1,0 +1,238 @@
+"""Requests that once ended or stalled a node, got around a quota, or got at a secret."""
+import hashlib
+import random
+import secrets
+import stat
+import subprocess
+import time
+from pathlib import Path
+
+import pytest
+
+from moonlib.cluster import start_cluster
+from moonlib.server import moon_binary, start_moon
+from moonlib.together import until
+from moonlib.watch import cpu_seconds
+from moonlib.workspaces import Workspace, refusal
+
+
+def peak_mb(node):
+    return next(int(line.split()[1]) for line in Path(f"/proc/{node.pid}/status").read_text("ascii").splitlines() if line.startswith("VmHWM")) >> 10
+
+
+def figure(client, name):
+    return int(client.call("INFO", "everything").decode().split(f"\n{name}:")[1].split()[0])
+
+
+def seconds_of(client, commands):
+    before = cpu_seconds(client)
+    client.pipeline(commands)
+    return cpu_seconds(client) - before
+
+
+def moonctl(*words):
+    return subprocess.run([Path(moon_binary()).with_name("moonctl"), *map(str, words)], capture_output=True, check=False, timeout=120)
+
+
+# ---- memory
+
+def test_large_sketches_are_saved_in_pieces(tmp_path):
+    keys = ["bloom", "layers", "cuckoo", "counts", "top"]
+    with start_moon(folder=tmp_path) as node, node.client() as c:
+        c.pipeline([("BF.RESERVE", "bloom", 0.01, 60_000_000), ("BF.RESERVE", "layers", 1e-200, 3000), ("CF.RESERVE", "cuckoo", 1_000_000),
+                    ("CMS.INITBYDIM", "counts", 50000, 5), ("TOPK.RESERVE", "top", 5, 20000, 4, 0.9), ("BF.MADD", "bloom", *range(50)),
+                    ("BF.MADD", "layers", *range(10000)), ("CF.ADD", "cuckoo", "a"), ("CMS.INCRBY", "counts", "a", 7), ("TOPK.ADD", "top", "a")])
+        before, dumps = peak_mb(node), [c.call("DUMP", key) for key in keys[1:]]
+        c.call("SAVE")
+        assert peak_mb(node) - before < 50
+    with start_moon(folder=tmp_path) as node, node.client() as c:
+        assert [c.call("DUMP", key) for key in keys[1:]] == dumps
+        assert c.call("BF.MEXISTS", "bloom", 0, 49, 50) == [1, 1, 0]
+
+
+def test_history_refuses_a_copy_that_has_no_room():
+    with start_moon(args=["--maxmemory", "20mb"]) as node, node.client() as c:
+        c.pipeline([("CMS.INITBYDIM", "k", 1_000_000, 3), ("TEMPORAL.RETAIN", "k", 60000)])
+        assert "history" in refusal(c, "CMS.INCRBY", "k", "a", 1)
+        c.call("CONFIG", "SET", "maxmemory", "100mb")
+        assert c.call("CMS.INCRBY", "k", "a", 1) == [1]
+
+
+def test_a_reply_of_labels_is_within_the_budget():
+    with start_moon(shards=2, args=["--maxmemory", "16mb"]) as node, node.client() as c:
+        c.pipeline([("TS.ADD", i, 1, 1, "LABELS", "a", "b") for i in range(300)])
+        assert refusal(c, "TS.MGET", "SELECTED_LABELS", *["x" * 1000] * 300, "FILTER", "a=b").startswith("OOM")
+        assert len(c.call("TS.MGET", "FILTER", "a=b")) == 300
+
+
+def test_a_queue_of_multi_is_within_the_budget():
+    with start_moon(args=["--maxmemory-work", "4mb"]) as node, node.client() as c:
+        c.call("HIMPORT", "PREPARE", "wide", "f" * 200_000)
+        replies = c.pipeline_raw([("MULTI",), *[("HIMPORT", "SET", "h", "wide", 1)] * 50, ("EXEC",)])
+        assert sum(r.startswith(b"-OOM") for r in replies) == 1 and replies[-1].startswith(b"-EXECABORT")
+        assert figure(c, "work_memory_held") == 0 and c.call("DBSIZE") == 0
+
+
+@pytest.mark.parametrize("copying", [[("TXN", "BEGIN"), ("XADD", "s", "*", "a", 1), ("TXN", "COMMIT")], [("COPY", "s", "t", "REPLACE")]])
+def test_copies_are_freed_as_fast_as_they_are_made(copying):
+    with start_moon() as node, node.client() as c:
+        c.pipeline([("XADD", "s", "*", "a", "x" * 200)] * 10000)
+        before = peak_mb(node)
+        c.pipeline(copying * 100)
+        assert peak_mb(node) - before < 60
+
+
+# ---- secrets and rights
+
+def test_only_the_cluster_publishes_sentinel_events():
+    with start_cluster(1) as cluster, cluster.nodes[0].client() as c:
+        for channel in ("+switch-master", "-sdown"):
+            assert "only the cluster" in refusal(c, "PUBLISH", channel, "x")
+            assert "only the cluster" in refusal(c, "EVAL", "return redis.call('PUBLISH', ARGV[1], 'x')", 0, channel)
+            assert b"only the cluster" in c.pipeline_raw([("MULTI",), ("PUBLISH", channel, "x"), ("EXEC",)])[-1]
+        assert c.call("PUBLISH", "+4912345", "x") == 0
+
+
+def test_hashes_of_passwords_are_private_and_encrypted_in_backups(tmp_path):
+    key, hashed = tmp_path / "key", hashlib.sha256(b"sesame").hexdigest().encode()
+    key.write_text(secrets.token_hex(32))
+    key.chmod(0o600)
+    with start_cluster(1, appendonly="yes", args=["--encryption-at-rest", "aes-256-gcm", "--encryption-key-file", key]) as cluster:
+        node = cluster.nodes[0]
+        node.call("ACL", "SETUSER", "ann", "on", ">sesame", "+@all")
+        holders = [path for path in Path(node.folder).rglob("*") if path.is_file() and hashed in path.read_bytes()]
+        assert holders and all(stat.S_IMODE(path.stat().st_mode) == 0o600 for path in holders)
+        assert moonctl("backup", "create", tmp_path / "b", "-p", node.port).returncode == 0
+    assert not any(hashed in path.read_bytes() for path in (tmp_path / "b").rglob("*") if path.is_file())
+    with start_moon() as target, target.client() as c:
+        assert moonctl("restore", tmp_path / "b", "-p", target.port, "--key-file", key).returncode == 0
+        c.call("AUTH", "ann", "sesame")
+
+
+def test_a_dump_or_copy_does_not_bring_a_rule_back():
+    with start_moon(shards=4) as node, node.client() as admin, node.client() as app:
+        admin.call("ACL", "SETUSER", "app", "on", "nopass", "~app:*", "+@all")
+        app.call("AUTH", "app", "x")
+        for i in range(8):
+            own, foreign = f"app:{i}", f"ops:{i}"
+            admin.pipeline([("TS.CREATE", own), ("TS.CREATE", foreign), ("TS.CREATERULE", *[own, foreign][::1 if i % 2 else -1], "AGGREGATION", "sum", 10)])
+            dump = app.call("DUMP", own)
+            assert refusal(app, "COPY", own, "app:kept").startswith("NOPERM")
+            admin.call("DEL", own)
+            assert refusal(app, "RESTORE", own, 0, dump).startswith("NOPERM")
+            assert b"NOPERM" in app.pipeline_raw([("MULTI",), ("RESTORE", own, 0, dump), ("EXEC",)])[-1]
+            admin.call("RESTORE", own, 0, dump)
+
+
+def test_moonctl_escapes_the_names_that_it_prints(tmp_path):
+    with start_moon() as node, node.client() as c:
+        c.call("MQ", "CREATE", "q\x1b[2J")
+        said = moonctl("export", "rdb", tmp_path / "dump.rdb", "-p", node.port).stderr
+        assert b"q\\x1b[2J" in said and b"\x1b" not in said
+
+
+# ---- tenants
+
+@pytest.mark.parametrize("define", [
+    lambda i: ("FT.DICTADD", "words", *(f"{i}.{k}" * 10 for k in range(200))), lambda i: ("FT.DICTADD", i, "word"),
+    lambda i: ("FT.SYNUPDATE", "i", i, *(f"{i}x{k}" * 10 for k in range(200))),
+    lambda i: ("FT.CREATE", i, "SCHEMA", *[w for k in range(i + 1) for w in (k, *"VECTOR HNSW 6 TYPE FLOAT32 DIM 8192 DISTANCE_METRIC L2".split())])],
+    ids=["words", "dictionaries", "synonyms", "vectors"])
+def test_definitions_count_toward_the_quota(define):
+    with start_moon(shards=2) as node, node.client() as admin, Workspace(node, "BYTES", 400_000).client() as c:
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+        before = figure(admin, "used_memory")
+        assert any(b"quota" in c.call_raw(*define(i)) for i in range(150))
+        assert figure(admin, "used_memory") - before < 2 << 20
+
+
+def test_a_deleted_dictionary_frees_the_quota():
+    with start_moon(shards=2) as node, Workspace(node, "BYTES", 200_000).client() as c:
+        words = [f"{k:050}" for k in range(300)]
+        for _ in range(20):
+            assert c.pipeline([("FT.DICTADD", "d", *words), ("FT.DICTDEL", "d", *words)]) == [300, 300]
+
+
+@pytest.mark.full
+def test_a_tenant_has_a_share_of_the_definitions():
+    with start_cluster(1) as cluster, Workspace(cluster.nodes[0]).client() as c, Workspace(cluster.nodes[0]).client() as neighbour:
+        assert any(b"an eighth" in c.call_raw("FT.DICTADD", i, *range(500)) for i in range(200))
+        neighbour.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+
+
+# ---- steps
+
+@pytest.mark.parametrize("prepare, command", [
+    ([("TOPK.RESERVE", "k", 1, 1, 5000, 0.999999)], ("TOPK.INCRBY", "k", "a", 100000, "b", 100000)),
+    ([("TOPK.RESERVE", "k", 500000)], ("TOPK.QUERY", "k", *range(2000))),
+    ([("CMS.INITBYDIM", "k", 2, 10000)], ("CMS.QUERY", "k", *range(5000))),
+    ([("TDIGEST.CREATE", "k", "COMPRESSION", 10000), ("TDIGEST.ADD", "k", *range(30000))], ("TDIGEST.MERGE", "m", 2000, *["k"] * 2000)),
+    ([("TDIGEST.CREATE", "k", "COMPRESSION", 10000), ("TDIGEST.ADD", "k", *range(30000))], ("TDIGEST.RANK", "k", *range(5000))),
+    ([("TS.CREATE", "k"), ("TS.MADD", *[w for i in range(10000) for w in ("k", i, 1)])],
+     ("TS.NRANGE", 1000, *["k"] * 1000, "-", "+", "AGGREGATION", *["sum"] * 1000, 100000))], ids=lambda words: words[0] if isinstance(words, tuple) else "")
+def test_multiplied_work_is_refused(prepare, command):
+    with start_moon() as node, node.client() as c:
+        c.pipeline(prepare)
+        before = c.call("DUMP", "k")
+        assert "too many steps" in refusal(c, *command)
+        assert c.call("DUMP", "k") == before and c.call("DBSIZE") == 1
+
+
+def test_work_that_need_not_be_repeated_is_not():
+    with start_moon() as node, node.client() as c:
+        c.pipeline([("CMS.INITBYDIM", "s", 100000, 5), ("CMS.INITBYDIM", "m", 100000, 5), ("CMS.INCRBY", "s", "a", 2), ("TOPK.RESERVE", "t", 1, 1, 5000, 1)])
+        assert seconds_of(c, [("CMS.MERGE", "m", 5000, *["s"] * 5000), ("TOPK.INCRBY", "t", "a", 70000, "b", 100000)]) < 0.5
+        assert c.call("CMS.QUERY", "m", "a") == [10000] and c.call("TOPK.COUNT", "t", "b") == [30001]
+
+
+def test_reads_between_additions_do_not_change_a_digest():
+    values = [round(random.Random(i).gauss(0, 9), 1) for i in range(9000)]
+    with start_moon() as node, node.client() as c:
+        c.pipeline([("TDIGEST.CREATE", key, "COMPRESSION", 400) for key in "ab"] + [("TDIGEST.ADD", "a", *values)])
+        c.pipeline([each for value in values for each in (("TDIGEST.ADD", "b", value), ("TDIGEST.RANK", "b", value))])
+        assert c.call("DUMP", "a") == c.call("DUMP", "b")
+
+
+@pytest.mark.parametrize("aggregator", ["sum", "avg", "max", "min", "last", "count"])
+def test_a_rule_follows_replaced_samples(aggregator):
+    draw = random.Random(5)
+    with start_moon() as node, node.client() as c:
+        c.pipeline([("TS.CREATE", "s", "DUPLICATE_POLICY", "last"), ("TS.CREATE", "d"), ("TS.CREATERULE", "s", "d", "AGGREGATION", aggregator, 1000)])
+        for _ in range(300):
+            c.call("TS.ADD", "s", draw.randrange(1, 6), draw.choice([1e200, draw.randrange(-9, 99), draw.randrange(9), 3, 4, 5]))
+            kept, whole = c.call("TS.GET", "d", "LATEST"), c.call("TS.RANGE", "s", 0, 999, "AGGREGATION", aggregator, 1000)[0]
+            assert float(kept[1]) == pytest.approx(float(whole[1]))
+
+
+def test_costs_do_not_grow_with_groups_or_samples():
+    with start_moon() as node, node.client() as c:
+        c.pipeline([("XGROUP", "CREATE", "s", i, 0, "MKSTREAM") for i in range(10000)])
+        c.pipeline([("TS.CREATE", "t"), ("TS.CREATE", "d"), ("TS.CREATERULE", "t", "d", "AGGREGATION", "sum", 10**6),
+                    ("TS.MADD", *[w for i in range(50000) for w in ("t", i + 1, i)])])
+        assert seconds_of(c, [("XADD", "s", "MAXLEN", 1, "*", "a", 1)] * 5000) < 0.15
+        assert seconds_of(c, [("TS.INCRBY", "t", 1, "TIMESTAMP", 50000)] * 2000) < 0.15
+
+
+def test_a_command_on_named_fields_leaves_other_expired_ones(tmp_path):
+    with start_moon(folder=tmp_path, appendonly="yes", args=["--enable-debug-command", "yes"]) as node, node.client() as c:
+        fields = [f"f{i:04}" for i in range(9000)]
+        c.pipeline([("DEBUG", "SET-ACTIVE-EXPIRE", 0), ("HSET", "h", "stays", 1), ("HSETEX", "h", "PX", 50, "FIELDS", 9000, *[w for f in fields for w in (f, 7)])])
+        time.sleep(0.06)
+        assert c.pipeline([("HGET", "h", "stays"), ("HGET", "h", "f8999"), ("EXISTS", "h"), ("HSET", "h", "f8998", 1), ("HINCRBY", "h", "f8997", 1),
+                           ("HSETNX", "h", "f8996", 1), ("HDEL", "h", "f8995"), ("HEXPIRE", "h", 99, "FIELDS", 1, "f8994"),
+                           ("HPERSIST", "h", "FIELDS", 1, "f8993")]) == [b"1", None, 1, 1, 1, 1, 0, [-2], [-2]]
+        assert figure(c, "expired_subkeys") < 3000
+    with start_moon(folder=tmp_path, appendonly="yes") as node, node.client() as c:
+        assert c.call("HVALS", "h") == [b"1"] * 4
+
+
+def test_a_vector_set_shrinks_and_still_finds_its_elements():
+    draw = random.Random(3)
+    vectors = [[draw.gauss(0, 1) for _ in range(40)] for _ in range(3000)]
+    with start_moon() as node, node.client() as c:
+        adds = [("VALUES", 40, *vector, i, "EF", 20, "SETATTR", f'{{"n":{i}}}') for i, vector in enumerate(vectors)]
+        c.pipeline([("VADD", "old", *add) for add in adds] + [("VADD", "new", *add) for add in adds[::10]])
+        c.pipeline([("MULTI",), *[("VREM", "old", i) for i in range(3000) if i % 10], ("EXEC",)])
+        until(lambda: c.call("MEMORY", "USAGE", "old") < 2 * c.call("MEMORY", "USAGE", "new"))
+        assert c.call("VSIM", "old", "VALUES", 40, *vectors[2990], "COUNT", 1) == [b"2990"]
+        assert c.call("VSIM", "old", "VALUES", 40, *vectors[0], "FILTER", ".n == 1230") == [b"1230"]
