@@ -19,7 +19,6 @@
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "node/dispatch/multi_priv.h"
-#include "node/workspace/workspace.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 #include "shard/resp/value.h"
@@ -217,7 +216,7 @@ static bool fits_budget(const struct conn *c, const struct request *rq, struct r
     struct multi *m = multi_of(c);
     size_t bytes = sizeof(struct entry) + message__args_bytes(rq->argv, rq->argc) + 7;
     if (m->aborted || likely(m->queue.len + bytes < WORK_STEP_BYTES)) return true;
-    if (m->memory.held == 0) m->memory = work_memory_for(workspace_scope(c));
+    if (m->memory.held == 0) m->memory.tenant = c->unread.tenant;
     if (work_memory_resize(&m->memory, m->queue.len + bytes) && buf_try_room(&m->queue, bytes))
         return true;
     reply_error(reply, ERR_BUDGET);
