@@ -352,6 +352,16 @@ static enum cli_exit load_all(struct restore *r)
     return code;
 }
 
+static enum cli_exit unseal(struct restore *r)
+{
+    struct manifest *m = &r->backup->manifest;
+    if (r->data_only ||
+        (sealed_open(&m->users, moon_key_file) && sealed_open(&m->settings, moon_key_file)))
+        return CLI_OK;
+    return cli_fail(CLI_REFUSED, "Give the file with its key by --key-file.",
+                    "restore: the backup is encrypted with another key");
+}
+
 static enum cli_exit finish(struct restore *r)
 {
     const struct manifest *m = &r->backup->manifest;
@@ -364,6 +374,8 @@ static enum cli_exit finish(struct restore *r)
     load_finish(l);
     uint64_t restored = l->sent - l->sink->kept, found = count_target(r),
              may_lack = load_count_volatile(l);
+    /* A piece of the archive may have brought newer users. */
+    if (unseal(r) != CLI_OK) return CLI_REFUSED;
     if (!r->data_only && r->prefix == NULL)
         users = load_users(l->sink, buf_bytes(&m->users),
                            r->workspace != NULL ? r->workspace_id : NULL);
@@ -449,10 +461,8 @@ static enum cli_exit run(struct restore *r)
             return cli_fail(CLI_REFUSED, "Give the file with its key by --key-file.",
                             "restore: the backup is encrypted");
     }
-    if (!r->data_only &&
-        !(sealed_open(&m->users, moon_key_file) && sealed_open(&m->settings, moon_key_file)))
-        return cli_fail(CLI_REFUSED, "Give the file with its key by --key-file.",
-                        "restore: the backup is encrypted with another key");
+    code = unseal(r);
+    if (code != CLI_OK) return code;
     show_plan(r);
     if (r->dry_run) return CLI_OK;
     bool destroys = r->replaces && (r->live > 0 || r->workspace != NULL);
