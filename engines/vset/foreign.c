@@ -68,7 +68,7 @@ static bool load_vector(struct rdb_in *in, const struct vset_shape *shape, struc
     memcpy(&out->range, &bits[1], sizeof out->range);
     if (out->norm == 0) out->norm = 1;
     if (shape->quant != QUANT_INT8) out->range = 1; /* Redis saves whatever its memory held. */
-    if (out->range > 1) out->range = 1;           /* Rounding may pass 1. */
+    if (out->range > 1) out->range = 1;             /* Rounding may pass 1. */
     float *numbers = (void *)data->data;
     for (uint32_t i = 0; shape->quant == QUANT_F32 && i < shape->dim; i++)
         if (fabsf(numbers[i]) > 1) numbers[i] = copysignf(1, numbers[i]);

@@ -403,10 +403,12 @@ static void prepare_request(struct io_uring_sqe *sqe, const struct io__request *
         io_uring_prep_fsync(sqe, r->fd, IORING_FSYNC_DATASYNC);
         return;
     case IO__FALLOCATE:
-        io_uring_prep_fallocate(sqe, r->fd, 0, (COMPAT_FALLOCATE_SIZE)r->offset, (COMPAT_FALLOCATE_SIZE)r->count);
+        io_uring_prep_fallocate(sqe, r->fd, 0, (COMPAT_FALLOCATE_SIZE)r->offset,
+                                (COMPAT_FALLOCATE_SIZE)r->count);
         return;
     case IO__PUNCH_HOLE:
-        io_uring_prep_fallocate(sqe, r->fd, IO__HOLE_MODE, (COMPAT_FALLOCATE_SIZE)r->offset, (COMPAT_FALLOCATE_SIZE)r->count);
+        io_uring_prep_fallocate(sqe, r->fd, IO__HOLE_MODE, (COMPAT_FALLOCATE_SIZE)r->offset,
+                                (COMPAT_FALLOCATE_SIZE)r->count);
         return;
     case IO__OPEN:
         io_uring_prep_openat(sqe, AT_FDCWD, r->path, (int)r->offset, (mode_t)r->count);

@@ -225,24 +225,10 @@ static bool is_ignored(const struct match *m, const struct node *n)
     return n->kids == NULL && (node_is_group(n) || n->kind == NODE_NOT || n->kind == NODE_OPTIONAL);
 }
 
-/* If a mistyped field matched nothing, its negation would let through the very documents that it was to keep out. */
-static bool has_fields(const struct match *m, const struct node *n, struct buf *why)
-{
-    for (const struct bytes *name = n->fields.v;
-         name != NULL && name < n->fields.v + n->fields.count; name++) {
-        if (definition_field(m->ix->def, *name) != NULL) continue;
-        buf_addf(why, "Unknown field '%.*s': the index has no such field. FT.INFO lists its fields",
-                 (int)(name->len < 100 ? name->len : 100), (const char *)name->data);
-        return false;
-    }
-    return true;
-}
-
 static bool open_node(struct match *m, struct node *n, struct buf *why)
 {
     bool had = n->kids != NULL;
-    /* The names of INKEYS are keys, and INFIELDS may name any fields. */
-    if (n->kind != NODE_KEYS && !n->has_infields && !has_fields(m, n, why)) return false;
+    if (!query_check_fields(m->ix->def, n, why)) return false;
     if (n->kind == NODE_MISSING) return open_missing(m, n, why);
     if (n->kind == NODE_PATH && !m->ix->def->on_json)
         buf_addf(why, "exists() needs an index ON JSON");

@@ -21,6 +21,21 @@ static field_bits text_fields(const struct definition *d, const struct args *nam
     return bits;
 }
 
+/* If a mistyped field matched nothing, its negation would let through the very documents that it was to keep out. */
+bool query_check_fields(const struct definition *d, const struct node *n, struct buf *why)
+{
+    /* The names of INKEYS are keys, and INFIELDS may name any fields. */
+    if (n->kind == NODE_KEYS || n->has_infields) return true;
+    for (const struct bytes *name = n->fields.v;
+         name != NULL && name < n->fields.v + n->fields.count; name++) {
+        if (definition_field(d, *name) != NULL) continue;
+        buf_addf(why, "Unknown field '%.*s': the index has no such field. FT.INFO lists its fields",
+                 (int)(name->len < 100 ? name->len : 100), (const char *)name->data);
+        return false;
+    }
+    return true;
+}
+
 struct text_term query_term_of(const struct definition *d, const struct node *n)
 {
     struct text_term term = n->term;
