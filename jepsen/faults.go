@@ -43,6 +43,7 @@ var faults = map[string]fault{
 	"wal-emptied":    {damaged(emptyWAL), kills | forgets},
 	"wal-truncated":  {damaged(truncateWAL), kills | forgets},
 	"wal-repaired":   {damaged(repairWAL), kills | forgets},
+	"site-cut":       {siteCut, forgets},
 	"rolled-back":    {damaged(rollBack), kills | forgets},
 }
 

@@ -17,8 +17,8 @@
 #include "node/persistence/log_check.h"
 #include "node/worker.h"
 #include "shard/base/log.h"
-#include "shard/base/thread.h"
 #include "shard/base/rng.h"
+#include "shard/base/thread.h"
 #include "shard/journal/copy.h"
 
 #define PATH_BYTES 1400u

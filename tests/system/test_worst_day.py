@@ -114,3 +114,21 @@ def test_over_to_the_second_site_and_back(trips, tmp_path):
             assert ctl("import", f"redis://127.0.0.1:{source.nodes[0].port}", "-p", target.nodes[0].port, "--replace", "--yes")[0] == 5
             assert everything(source.nodes) == everything(target.nodes)
             option = "--replace-live" if forced else "--replace"
+
+
+@pytest.mark.skipif("MOON_PREVIOUS_BIN" not in os.environ, reason="MOON_PREVIOUS_BIN names no program of version 0.1.0")
+def test_a_cluster_of_the_previous_version_upgrades_node_by_node():
+    with start_cluster(primaries=1, replicas=2, appendonly="yes", binary=os.environ["MOON_PREVIOUS_BIN"]) as cluster:
+        set_mode(cluster.nodes, "sync")
+        for step, node in enumerate(cluster.nodes):
+            fill(cluster.nodes, f"step{step}:")
+            node.stop()
+            node.start(binary=None)
+            in_sync(cluster.nodes)
+        done("cluster", "upgrade", "finish", "--yes", "-p", cluster.nodes[0].port)
+        for node in cluster.nodes:
+            node.kill()
+        for node in cluster.nodes:
+            node.start()
+        assert [node.call("DBSIZE") for node in in_sync(cluster.nodes)] == [600] * 3
+        assert cluster.nodes[0].info()["feature_level"] == "3"

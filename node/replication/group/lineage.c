@@ -158,12 +158,19 @@ const char *flow__lineage_guard(const struct flow_changes *own, const struct flo
     assert(worker_is_self(node.workers[0]));
     const struct group_orders *o = &flows.orders;
     struct lineage lineage;
-    if (flows.loading || is_released || is_part_of_offer(&own->at, offer) || cluster_keys() == 0 ||
+    bool is_covered = is_part_of_offer(&own->at, offer);
+    if (flows.loading || is_released || (is_covered && !flows.unmarked) || cluster_keys() == 0 ||
         node.workers[0]->shard.journal == NULL)
         return NULL;
     if (!o->source.known) return "it has not said yet where its data comes from";
     flow__lineage(&lineage);
-    enum lineage_loss loss = lineage_loss(&lineage, o->group, o->history, o->mode, &o->source);
+    enum lineage_loss loss =
+        is_covered ? LOSES_NOTHING
+                   : lineage_loss(&lineage, o->group, o->history, o->mode, &o->source);
+    /* Changes after the last marker were probably in flight, unless the WAL was cut there. */
+    if (loss == LOSES_NOTHING && flows.unmarked && o->source.recovered &&
+        lineage.history < o->history)
+        loss = LOSES_TAIL;
     if (loss == LOSES_NOTHING || aside_advance(&aside, kinds[loss], &lineage)) return NULL;
     return "this node first sets its own files aside";
 }

@@ -93,6 +93,7 @@ void flow__place(const struct flow_position *at, bool loading)
     set_stream(at->stream, at->stream != 0 ? flows.orders.history : 0, (uint32_t)at->flows);
     flows.loading = loading;
     flows.unplaced = false;
+    flows.unmarked &= at == &nowhere;
     for (uint32_t i = 0; i < SHARDS_MAX; i++)
         atomic_store(&flows.fsync_wanted[i], 0);
     for (uint32_t shard = 0; shard < node.shards; shard++) {
@@ -190,8 +191,9 @@ static struct replay { /* The replay state of one shard. */
     uint64_t reads;   /* Bit mask of the last marker's flows that this shard reads. */
     uint64_t loading; /* Bit mask of the logs whose last marker has `loading` set. */
     uint16_t logs;
-    struct buf slots; /* Array of uint16_t: the slots changed since the last marker. */
-    bool wide;        /* A change not confined to one slot was seen since the last marker. */
+    struct buf slots;  /* Array of uint16_t: the slots changed since the last marker. */
+    bool wide;         /* A change not confined to one slot was seen since the last marker. */
+    uint64_t unmarked; /* Bit mask of the logs that have changes after their last marker. */
 } replays[SHARDS_MAX];
 
 static void enter_stream(struct replay *r, struct flow_worker *fw, const struct flow_marker *m)
@@ -242,7 +244,9 @@ void flow__on_replay(struct shard *s, const struct journal_record *u)
 {
     assert(!flows.started);
     struct replay *r = &replays[s->index];
+    r->unmarked |= UINT64_C(1) << u->log;
     if (u->engine == 0 && u->opcode == OP_TX && u->argc == 1) {
+        r->unmarked &= ~(UINT64_C(1) << u->log);
         read_marker(r, flow__worker(s->index), u);
         flow__lineage_replay(s->index, u);
     } else if (u->txid != 0 || flow__is_wide(u->engine, u->opcode, u->slot)) {
@@ -263,6 +267,7 @@ void flow__recover(void)
         agree &= r->last.stream == first->stream;
         unplaced |= r->wide || r->slots.len > 0;
         flows.loading |= r->loading != 0;
+        flows.unmarked |= r->unmarked != 0;
         if (r->wide) flow__worker(shard)->wide[0] = FLOW_UNKNOWN;
         buf_free(&r->slots);
         node.workers[shard]->shard.on_replay = NULL;

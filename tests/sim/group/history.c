@@ -52,7 +52,7 @@ static const char *judge(const struct world *w, const struct operation *op)
 {
     uint16_t seen = w->history.seen[op->key];
     bool stale = !history_contains(w, op->version, op->floor);
-    if (op->on_partial_copy) return "an answer from half a copy";
+    if (op->on_partial_copy && !w->accepts_half_copy) return "an answer from half a copy";
     if (op->on_replica) return stale ? "a replica is further behind than READONLY allows" : NULL;
     if (op->tenure < op->floor_tenure) return "a deposed primary answers";
     if (stale) return "an acknowledged write is missing";

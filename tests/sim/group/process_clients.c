@@ -141,6 +141,7 @@ void conn_close_now(struct conn *c)
     flow_part.conn_closed(c);
     buf_free(&c->out);
     c->flags = CONN_CLOSING;
+    c->waits = 0;
     c->session.readonly = false;
     if (clients[c->index].stage == REQUEST_RECEIVED) clients[c->index].stage = REQUEST_NONE;
 }

@@ -391,6 +391,7 @@ static void give_consent(struct world_node *n)
     if (has_copy ? !s.has_best_copy : n->index != 0) return;
     SAY(n->world, "the operator sends TAKEOVER to node %u", n->index);
     n->world->counts->consents++;
+    n->world->accepts_half_copy |= !has_copy;
     group_request(n->group, GROUP_TAKEOVER);
 }
 

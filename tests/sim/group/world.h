@@ -94,6 +94,7 @@ struct world {
     struct history history;
     const char *violation; /* the first */
     struct world_counts *counts;
+    bool accepts_half_copy; /* The operator has sent TAKEOVER while no member had a whole copy. */
 };
 
 static inline uint32_t world_draw(struct world *w, uint32_t bound)
