@@ -199,12 +199,14 @@ static void grant(struct group *g, const struct peer *primary)
     g->promised_ms = later(g->promised_ms, g->in.now_ms + grace_ms(from->lease_ms));
 }
 
-/* Notes where the primary's data comes from. An older program does not say. */
+/* Notes where the primary's data comes from. An older program does not say, and may have taken
+ * the lead without its WAL, so its promotion counts as a recovery. */
 static void note_source(struct tenure *t, const struct peer *primary)
 {
     if (t->source.known || primary == NULL || primary->heard_ms == 0) return;
     t->source.known = true;
-    t->source.recovered = (primary->heartbeat.flags & HEARTBEAT_RECOVERED) != 0;
+    t->source.recovered =
+        !primary->heartbeat.has_lineage || (primary->heartbeat.flags & HEARTBEAT_RECOVERED) != 0;
     if (primary->heartbeat.has_lineage) t->source.fork = primary->heartbeat.lineage;
 }
 
