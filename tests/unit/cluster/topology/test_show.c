@@ -177,7 +177,9 @@ static void expect_info(struct shown *s, const char *name, uint8_t proto)
     size_t lines = want.len - from - 2;
     assert_true(got.len > want.len);
     assert_int_equal(got.data[0], want.data[0]);
-    assert_memory_equal(got.data + from, want.data + from, lines);
+    /* Its own length may have more digits. */
+    size_t got_from = (size_t)((const uint8_t *)memchr(got.data, '\n', got.len) + 1 - got.data);
+    assert_memory_equal(got.data + got_from, want.data + from, lines);
     int n = snprintf(
         control, sizeof control,
         "cluster_meta_version:%llu\r\ncluster_definitions:ok\r\n"
@@ -194,8 +196,8 @@ static void expect_info(struct shown *s, const char *name, uint8_t proto)
         "cluster_copies_min:0\r\ncluster_shape_met:1\r\ncluster_node_placed:1\r\n"
         "cluster_feature_level:3\r\n\r\n",
         (unsigned long long)s->v.control.version);
-    assert_int_equal(got.len, from + lines + (size_t)n);
-    assert_memory_equal(got.data + from + lines, control, (size_t)n);
+    assert_int_equal(got.len, got_from + lines + (size_t)n);
+    assert_memory_equal(got.data + got_from + lines, control, (size_t)n);
     buf_free(&want);
 }
 
