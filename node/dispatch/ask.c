@@ -70,6 +70,7 @@ uint64_t ask_releases(void)
 void ask_replay_begins(uint64_t shards)
 {
     assert(shards != 0);
+    if (ask__indexes == NULL) return;
     EACH_SHARD (i, shards)
         (void)ask__indexes->take_changed(&node.workers[i]->shard);
 }
@@ -78,6 +79,7 @@ void ask_replay_ends(uint64_t shards)
 {
     uint64_t documents = 0;
     assert(worker_is_held(node.workers[__builtin_ctzll(shards)]));
+    if (ask__indexes == NULL) return;
     EACH_SHARD (i, shards)
         documents += ask__indexes->take_changed(&node.workers[i]->shard);
     if (documents > 1) ask_note_commit();
@@ -113,7 +115,7 @@ bool ask__runs_in_slices(struct conn *c, struct request *rq)
 {
     assert_slow(spread_is_everywhere(rq->spec) && !c->in_exec);
     static _Thread_local struct cmd_spec slice;
-    if (!ask__indexes->deletes_keys(rq)) return false;
+    if (ask__indexes == NULL || !ask__indexes->deletes_keys(rq)) return false;
     bool is_large = ask__indexes->is_building(&c->worker->shard, rq);
     for (uint32_t i = 0; i < node.shards; i++)
         is_large |= ask__indexes->has_many(&node.workers[i]->shard);

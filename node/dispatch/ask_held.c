@@ -173,6 +173,11 @@ static bool may_change_engine_key(const struct cmd_spec *write)
            (write->key_flags & (KEY_OW | KEY_VARIABLE)) || spec_key_specs(write) > 1;
 }
 
+static bool is_query(const struct cmd_spec *spec)
+{
+    return ask__indexes != NULL && ask__indexes->is_query(spec);
+}
+
 bool ask_may_be_changed(struct worker *w, const struct request *query, const struct request *write)
 {
     assert(ask_is_query(query->spec));
@@ -182,7 +187,7 @@ bool ask_may_be_changed(struct worker *w, const struct request *query, const str
     struct arena_mark mark = arena_mark(&w->args);
     uint32_t *at = arena_alloc(&w->args, write->argc * sizeof *at);
     uint32_t keys = spec_key_positions(spec, write->argv, write->argc, at);
-    bool searches = ask__indexes->is_query(query->spec), changes = keys == 0;
+    bool searches = is_query(query->spec), changes = keys == 0;
     if (write->key.db != query->key.db && !(spec->traits & (TRAIT_DB_ARGUMENT | TRAIT_DB_OPTION)))
         keys = 0;
     for (uint32_t i = 0; searches && i < keys; i++)
@@ -195,5 +200,5 @@ bool ask_may_be_changed(struct worker *w, const struct request *query, const str
 
 bool ask_awaits_index(struct worker *w, const struct request *query)
 {
-    return ask__indexes->is_query(query->spec) && ask__indexes->is_building(&w->shard, query);
+    return is_query(query->spec) && ask__indexes->is_building(&w->shard, query);
 }
