@@ -69,7 +69,7 @@ void site_observe(const struct topology *t)
     (void)pthread_mutex_unlock(&lock);
     if (is_new)
         log_notice("site",
-                   "in epoch %" PRIu64 "{epoch} this site is %s{role}, and %s{door} to writes",
+                   "in epoch %" PRIu64 "{epoch} this site is %s{site_role}, and %s{door} to writes",
                    site_epoch(), now & SITE_STANDBY ? "a standby" : "on its own",
                    now & SITE_CLOSED ? "closed" : "open");
 }

@@ -51,7 +51,7 @@ def until_logs_have(f, word, logs):
 def leave_half(f, soon=SOON):
     """True for what was told, within `soon`, though it may be dropped: a write behind the half, a read of it."""
     pair = Pair(f.node)
-    writer, behind, reader = pair.on(0), pair.on(0), pair.on(0)
+    writer, behind, reader = pair.on(1), pair.on(0), pair.on(0)  # A thread writes its own WAL last.
     assert writer.call("MSET", pair.a, "old", pair.b, "old") == b"OK"
     # Under `everysec` writes are handed to the kernel by the shard itself, which stands still with them.
     f.tell("hang" if "always" in f.args else "stall", log=1)
