@@ -169,6 +169,8 @@ uint64_t shard_log_moved(struct shard *s)
     struct journal *j = s->journal;
     if (unlikely(s->listeners != NULL)) shard_tell_listeners(s);
     if (s->tail.track == NULL || j == NULL) return 0;
+    /* Another shard may answer a client as soon as the tail has moved, and that client's INFO must count the write as durable. */
+    if (s->awaits_commit) shard_show_log(s);
     uint64_t wake = journal_tail_moved(&s->tail, journal_safe_lsn(j), journal_durable_lsn(j));
     journal_cut_known(j, s->tail.known);
     s->waits = s->awaits_commit || s->tail.unfinished;

@@ -149,3 +149,11 @@ def test_freed_memory_goes_back_by_the_allocators_threads():
         until(lambda: allocator_threads(node) == 0)
         c.call("CONFIG", "SET", "jemalloc-bg-thread", "yes")
         until(lambda: allocator_threads(node) >= 1)
+
+
+def test_info_counts_an_acknowledged_write_as_durable():
+    with start_moon(shards=2, appendonly="yes", args=["--appendfsync", "always"]) as node, node.client() as c:
+        for i in range(3000 if FULL else 300):
+            c.call("SET", f"k{i}", "v")
+            info = info_of(c, "everything")
+            assert info["journal_durable_lsn"] == info["journal_lsn"]
