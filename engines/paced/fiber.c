@@ -1,6 +1,5 @@
 /* engines/paced/fiber.c: setcontext() enters a new stack once. Later switches are _longjmp(), which unlike
- * swapcontext() makes no system call. Its fortified form refuses to jump between stacks. */
-#undef _FORTIFY_SOURCE
+ * swapcontext() makes no system call. */
 #include "engines/paced/fiber.h"
 
 #include <setjmp.h>
@@ -26,6 +25,9 @@
 #else
 #define TSAN(statement) ((void)0)
 #endif
+
+/* With _FORTIFY_SOURCE, <setjmp.h> turns _longjmp() into a function that refuses to jump between stacks. */
+extern _Noreturn void jump_to_stack(jmp_buf place, int value) __asm__("_longjmp");
 
 /* Address space, of which a usual query touches a few pages. PLAN_OPERATORS_MAX operators with an expression of
  * CYPHER_HEIGHT_MAX on top fit several times. */
@@ -97,7 +99,7 @@ void fiber_resume(struct fiber *f)
         TSAN(f->outside_context = __tsan_get_current_fiber());
         TSAN(__tsan_switch_to_fiber(f->inside_context, 0));
         if (!f->started) start(f);
-        _longjmp(f->inside, 1);
+        jump_to_stack(f->inside, 1);
     }
     ARRIVED(f->outside_frames, NULL, NULL);
 }
@@ -107,7 +109,7 @@ void fiber_suspend(struct fiber *f)
     if (_setjmp(f->inside) == 0) {
         LEAVING(&f->inside_frames, f->outside_stack, f->outside_bytes);
         TSAN(__tsan_switch_to_fiber(f->outside_context, 0));
-        _longjmp(f->outside, 1);
+        jump_to_stack(f->outside, 1);
     }
     ARRIVED(f->inside_frames, &f->outside_stack, &f->outside_bytes);
 }
