@@ -85,10 +85,11 @@ enum wait_reason {
     /* For an event of a module, such as the end of CLIENT PAUSE. The client is shown as blocked,
      * and is closed if it disconnects. */
     WAIT_PAUSE = 1 << 7,
-    WAIT_DISK = 1 << 8, /* For offloaded values to be loaded, or for memory to be freed. */
+    WAIT_DISK = 1 << 8,  /* For offloaded values to be loaded, or for memory to be freed. */
+    WAIT_SHARD = 1 << 9, /* For a shard that is in a long command (dispatch/hold.c). */
 };
 /* With these reasons the connection is in its worker's queue (dispatch/backpressure.h). */
-#define WAITS_IN_QUEUE (WAIT_MAILBOX | WAIT_LOG | WAIT_KEY_LOCK)
+#define WAITS_IN_QUEUE (WAIT_MAILBOX | WAIT_LOG | WAIT_KEY_LOCK | WAIT_SHARD)
 #define PENDS_MIXED UINT8_MAX
 
 struct conn {
@@ -141,7 +142,9 @@ struct conn {
     /* Links of the worker's lists. A ready connection that has had its turn is linked by
      * `touched_next`. */
     struct conn *ready_next, *touched_next, *dirty_next, *commit_next, *queue_next;
-    uint8_t mailbox; /* With WAIT_MAILBOX: the shard whose mailbox is full. */
+    uint8_t awaited; /* With WAIT_MAILBOX or WAIT_SHARD: the shard that it waits for. */
+    /* The value of `commands` for the last request that had WAIT_SHARD, and when it first had. */
+    uint64_t late_command, late_since_ticks;
     /* Input parsed in this loop iteration, which is capped for fairness. */
     uint32_t iteration_bytes, iteration_commands;
     bool drained;  /* Every complete request of the input is in the batch. */

@@ -235,6 +235,8 @@ COLD static void run_later(struct worker *w)
 
 static void begin_iteration(struct worker *w)
 {
+    if (unlikely(atomic_load(&w->hold.callers) != 0))
+        wake_shards(atomic_exchange(&w->hold.callers, 0));
     if (hold_is_wanted(w)) {
         hold_yield(w);
         reactor_read_clocks(&w->shard.reactor);
@@ -285,7 +287,7 @@ static bool pending(void *ctx)
     return w->ready_head != NULL || dispatch_pending(w) || hold_is_wanted(w) ||
            inbox_pending(&w->sockets) || shard_cut_moved(&w->shard) || w->later.len > 0 ||
            w->shard.has_roused_engine || (commit_wait_holds(w) && commit_wait_pending(w)) ||
-           parts_pending(w);
+           atomic_load(&w->hold.callers) != 0 || parts_pending(w);
 }
 
 static bool expecting(void *ctx)

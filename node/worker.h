@@ -88,6 +88,9 @@ struct hold {
     uint64_t shards; /* Mask of the held shards, apart from the worker's own. */
     uint64_t mono_ns;
     uint64_t until_ticks; /* When a wait for tokens is given up. */
+    uint32_t missed;      /* The last shard whose token was awaited in vain. */
+    /* Mask of the workers that want to be woken when this one begins its next loop iteration. */
+    _Atomic uint64_t callers;
     /* Statistics, which other threads read with stat_get(). `commands` and `barriers` count
      * holds. `extra_ticks` is the time in command holds, multiplied by the number of shards
      * beyond the first. `waited_ticks` is the time spent waiting for tokens. */
@@ -115,6 +118,7 @@ struct wait_queue {
     struct conn *first, **tail;
     struct conn **front; /* The point after those that made no progress in this iteration. */
     uint64_t mailboxes;  /* Mask of the shards in whose mailboxes they wait for space. */
+    uint64_t shards;     /* Mask of the shards whose long commands they wait for. */
     bool log;            /* Some connection waits for the WAL to catch up. */
     struct unlock_wait locks;
 };

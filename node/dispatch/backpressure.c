@@ -1,6 +1,6 @@
 /* Backpressure, on the connection's worker. A connection that finds a mailbox full, the WAL
- * lagging or a key locked is no longer parsed. Such connections queue in order and resume in order,
- * so a request is delayed but never refused. */
+ * lagging, a key locked or a shard in a long command is no longer parsed. Such connections queue in
+ * order and resume in order, so a request is delayed but never refused. */
 #include "node/dispatch/backpressure.h"
 
 #include "node/dispatch/dispatch_priv.h"
@@ -42,7 +42,8 @@ void backpressure__wait(struct conn *c, enum wait_reason reason, uint64_t what)
     *link = c;
     if (c->queue_next == NULL) q->tail = &c->queue_next;
     if (c->consumed == 0) q->front = &c->queue_next;
-    if (reason == WAIT_MAILBOX) q->mailboxes |= shard_bit(c->mailbox = (uint8_t)what);
+    if (reason == WAIT_MAILBOX) q->mailboxes |= shard_bit(c->awaited = (uint8_t)what);
+    if (reason == WAIT_SHARD) q->shards |= shard_bit(c->awaited = (uint8_t)what);
     if (reason == WAIT_KEY_LOCK) unlock_wait_add(&q->locks, what);
     q->log |= reason == WAIT_LOG;
 }
@@ -77,15 +78,22 @@ void backpressure__leave(struct conn *c)
 
 /* What connections wait for and can have now. */
 struct relief {
-    uint64_t mailboxes;
+    uint64_t mailboxes, shards;
     uint32_t reasons; /* WAIT_LOG and WAIT_KEY_LOCK. */
 };
+
+static bool is_any(struct relief r)
+{
+    return (r.mailboxes | r.shards | r.reasons) != 0;
+}
 
 static struct relief relief_of(const struct worker *w)
 {
     struct relief r = {.mailboxes = 0};
     EACH_SHARD (s, w->queue.mailboxes)
         if (backpressure__has(w, s)) r.mailboxes |= shard_bit(s);
+    EACH_SHARD (s, w->queue.shards)
+        if (!hold_is_stalled(w, s) || node_is_busy()) r.shards |= shard_bit(s);
     if (w->queue.log && !backpressure__behind(w)) r.reasons |= WAIT_LOG;
     if (unlock_wait_is_over(&w->queue.locks, &node.shared)) r.reasons |= WAIT_KEY_LOCK;
     return r;
@@ -93,9 +101,7 @@ static struct relief relief_of(const struct worker *w)
 
 bool backpressure__came(const struct worker *w)
 {
-    if (likely(w->queue.first == NULL)) return false;
-    struct relief r = relief_of(w);
-    return (r.mailboxes | r.reasons) != 0;
+    return unlikely(w->queue.first != NULL) && is_any(relief_of(w));
 }
 
 /* Only as many connections resume as there is mailbox space for. Otherwise 1,000 waiting
@@ -103,10 +109,11 @@ bool backpressure__came(const struct worker *w)
 static bool is_relieved(const struct conn *c, struct relief *r, uint32_t *promised)
 {
     assert_slow(c->waits & WAITS_IN_QUEUE);
+    if (c->waits & WAIT_SHARD) return r->shards >> c->awaited & 1;
     if (!(c->waits & WAIT_MAILBOX)) return c->waits & r->reasons;
-    if (!(r->mailboxes >> c->mailbox & 1)) return false;
-    if (c->worker->peers[c->mailbox].outstanding + ++promised[c->mailbox] >= CREDIT_MAX)
-        r->mailboxes &= ~shard_bit(c->mailbox);
+    if (!(r->mailboxes >> c->awaited & 1)) return false;
+    if (c->worker->peers[c->awaited].outstanding + ++promised[c->awaited] >= CREDIT_MAX)
+        r->mailboxes &= ~shard_bit(c->awaited);
     return true;
 }
 
@@ -114,18 +121,18 @@ void dispatch_resume_queue(struct worker *w)
 {
     assert(worker_is_self(w) && *w->queue.tail == NULL);
     struct relief came = relief_of(w);
-    if ((came.mailboxes | came.reasons) == 0) return;
+    if (!is_any(came)) return;
     struct wait_queue old = w->queue, *q = &w->queue;
     uint32_t promised[SHARDS_MAX] = {0};
     *q = (struct wait_queue){.tail = &q->first, .front = &q->first};
-    while (old.first != NULL && (came.mailboxes | came.reasons) != 0) {
+    while (old.first != NULL && is_any(came)) {
         struct conn *c = old.first;
         enum wait_reason reason = c->waits & WAITS_IN_QUEUE;
         bool resumes = is_relieved(c, &came, promised);
         old.first = c->queue_next;
         c->waits &= ~(uint32_t)reason;
         if (!resumes) {
-            backpressure__wait(c, reason, reason == WAIT_MAILBOX ? c->mailbox : old.locks.unlocks);
+            backpressure__wait(c, reason, reason == WAIT_KEY_LOCK ? old.locks.unlocks : c->awaited);
             continue;
         }
         conn_resume(c, reason);
@@ -136,6 +143,7 @@ void dispatch_resume_queue(struct worker *w)
     *q->tail = old.first;
     q->tail = q->front = old.tail;
     q->mailboxes |= old.mailboxes;
+    q->shards |= old.shards;
     q->log |= old.log;
     if (old.locks.on) unlock_wait_add(&q->locks, old.locks.unlocks);
 }

@@ -1,5 +1,5 @@
 /* node/dispatch/backpressure.h: the queue of connections that wait for mailbox space, for a lagging
- * WAL or for a key lock. This runs on the connection's worker. */
+ * WAL, for a key lock or for a shard. This runs on the connection's worker. */
 #ifndef MOON_NODE_DISPATCH_BACKPRESSURE_H
 #define MOON_NODE_DISPATCH_BACKPRESSURE_H
 
@@ -23,7 +23,7 @@ static inline bool backpressure__behind(const struct worker *w)
 }
 
 /* Queues c for one of WAITS_IN_QUEUE, unless it is queued already. `what` is the shard for
- * WAIT_MAILBOX, and the result of shard_await_unlock() for WAIT_KEY_LOCK. */
+ * WAIT_MAILBOX and WAIT_SHARD, and the result of shard_await_unlock() for WAIT_KEY_LOCK. */
 void backpressure__wait(struct conn *c, enum wait_reason reason, uint64_t what);
 /* Like backpressure__wait(), for the current request too (conn_postpone()). */
 void backpressure__postpone(struct conn *c, enum wait_reason reason, uint64_t what);

@@ -127,6 +127,9 @@ void busy_set(bool on)
     else
         atomic_fetch_and(&node.role_limits, ~(uint32_t)ROLE_BUSY);
     (void)pthread_mutex_unlock(&lock);
+    /* Requests that wait for a shard get their BUSY now. */
+    EACH_SHARD (i, on ? shards_all() : 0)
+        reactor_wake(&node.workers[i]->shard.reactor);
 }
 
 static void answer(struct conn *c, const struct resp_request *in, struct reply *reply)

@@ -105,18 +105,23 @@ void cross__tx_end(struct worker *w)
     if (behind) home->behind_lsn = shard_commit_lsn(s->home);
 }
 
+bool cross__hold(struct conn *c, const struct request *rq, uint64_t mask)
+{
+    assert(c->pends_count == 0);
+    enum hold_result held = hold_begin_for(c, mask);
+    if (unlikely(c->flags & CONN_CLOSING)) {
+        if (held == HOLD_TAKEN) hold_end(c->worker);
+        return false;
+    }
+    if (held == HOLD_BUSY) dispatch_refuse(c, rq, script_busy());
+    return held == HOLD_TAKEN;
+}
+
 bool cross__begin(struct conn *c, const struct request *rq, uint64_t mask, bool writes)
 {
     struct worker *w = c->worker;
-    assert(c->pends_count == 0);
-    enum hold_result held = hold_begin(w, mask);
-    if (held != HOLD_TAKEN) {
-        if (!(c->flags & CONN_CLOSING))
-            dispatch_refuse(c, rq, held == HOLD_BUSY ? script_busy() : STOPS_ERROR);
-        return false;
-    }
-    if ((c->flags & CONN_CLOSING) || waits_for_locks(c, rq, mask) ||
-        (writes && waits_for_logs(c, mask))) {
+    if (!cross__hold(c, rq, mask)) return false;
+    if (waits_for_locks(c, rq, mask) || (writes && waits_for_logs(c, mask))) {
         hold_end(w);
         return false;
     }

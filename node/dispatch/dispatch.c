@@ -126,7 +126,8 @@ bool dispatch__takes(struct worker *w, struct conn *c, struct request *rq, uint3
         is_left_to_owner(w, rq, shard))
         return false;
     uint64_t shards = shards_of_pipelines(w, container_of(rq, struct queued, rq), shard);
-    if (shards == 0 || hold_begin_soon(w, shards) != HOLD_TAKEN) return false;
+    if (shards == 0 || hold_is_stalled(w, shard) || hold_begin_soon(w, shards) != HOLD_TAKEN)
+        return false;
     hold_end(w);
     return w->borrowed >> shard & 1;
 }
@@ -234,6 +235,7 @@ static void run_conn(struct worker *w, struct conn *c, struct request *rq)
     /* A slow command must not keep other shards borrowed. */
     if (!exec && !(rq->spec->flags & CMD_FAST)) borrow__give_back(w);
     if (exec && !multi__prepare_exec(c, rq)) return;
+    if (rq->spec->run_conn == watch__run && !watch__prepare(c, rq)) return;
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
     dispatch__call(w, c, rq, &reply);

@@ -173,8 +173,9 @@ void dispatch__reply_end(struct conn *c, const struct shard *s, const struct rep
 
 /* ---- Commands that hold several shards (cross.c) */
 void cross__dispatch(struct worker *w, struct conn *c, struct request *rq, uint64_t shards);
-/* Holds the shards for a request and begins w->cross; call cross__end() soon. Returns false if the
- * request was postponed or refused, or c has closed. */
+/* Holds the shards for a request. Returns false if it was postponed or refused, or c has closed. */
+MUST_CHECK bool cross__hold(struct conn *c, const struct request *rq, uint64_t mask);
+/* Like cross__hold(), and begins w->cross; call cross__end() soon. */
 MUST_CHECK bool cross__begin(struct conn *c, const struct request *rq, uint64_t mask, bool writes);
 /* Ends the hold. c's output from offset `from` of c->out on waits for what it has seen of those
  * shards. c may be NULL if `shards` is 0. */
@@ -209,6 +210,9 @@ void multi__exec(struct call *call);
 bool multi__prepare_exec(struct conn *c, const struct request *rq);
 /* Refuses an EXEC that was not admitted, which still ends the transaction. */
 void multi__refuse_exec(struct conn *c, const char *why);
+void watch__run(struct call *call);
+/* Holds the shards of the keys for watch__run(). Returns false as cross__hold() does. */
+bool watch__prepare(struct conn *c, const struct request *rq);
 void multi__join_drop(struct join *j);
 /* For worker_everywhere() inside an EXEC. The first function announces that the running command's
  * element of the reply comes later, and says which it is. The second delivers it. */

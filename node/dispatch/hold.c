@@ -6,6 +6,9 @@
  * tokens are available at once, the worker takes them in index order. That includes its own,
  * which it offers until its turn comes. So there is no deadlock.
  *
+ * A thread waits only briefly for the shards of a request. Then it postpones the request, and the
+ * thread of the missing shard wakes it when its long command is over.
+ *
  * A script that discovers late that it needs a shard cannot keep to that order. Only one thread
  * at a time may wait out of order, and while it does, all other waiting threads release the
  * tokens that they have gathered. */
@@ -16,6 +19,7 @@
 #include "node/dispatch/dispatch_priv.h"
 
 #define SOON_TICKS 400000u /* A tick is a nanosecond or less. */
+#define PATIENT_TICKS 4000000u
 #define FOREVER UINT64_MAX
 
 static atomic_bool roamer_waits;
@@ -102,6 +106,7 @@ static bool await(struct worker *w, uint32_t shard, bool roams)
             reactor_pause(&spins);
     }
     atomic_fetch_sub(&r->wanted, 1);
+    if (!taken) w->hold.missed = shard;
     return taken;
 }
 
@@ -222,14 +227,15 @@ static void enter(struct worker *w)
 
 /* A waiting request is admitted but has not run. It counts as in flight for those who drain the
  * node's requests under a barrier, as a message would. */
-static enum hold_result begin(struct worker *w, uint64_t shards, bool is_request, bool soon)
+static enum hold_result begin(struct worker *w, uint64_t shards, bool is_request, uint64_t patience)
 {
     assert(worker_is_self(w) && !w->hold.on);
     enum hold_result result = HOLD_TAKEN;
     uint64_t missing = shards & ~worker_holds(w);
     if (missing != 0 && !take_at_once(w, missing)) {
         uint64_t ticks = clock_ticks();
-        w->hold.until_ticks = soon ? ticks + SOON_TICKS : FOREVER;
+        w->hold.until_ticks = patience != FOREVER ? ticks + patience : FOREVER;
+        w->hold.missed = w->index;
         w->outstanding += is_request;
         result = wait_for(w, shards, is_request);
         w->outstanding -= is_request;
@@ -245,12 +251,46 @@ static enum hold_result begin(struct worker *w, uint64_t shards, bool is_request
 
 enum hold_result hold_begin(struct worker *w, uint64_t shards)
 {
-    return begin(w, shards, true, false);
+    return begin(w, shards, true, FOREVER);
 }
 
 enum hold_result hold_begin_soon(struct worker *w, uint64_t shards)
 {
-    return begin(w, shards, true, true);
+    return begin(w, shards, true, SOON_TICKS);
+}
+
+/* Returns how long the thread may wait for the shards of c's request. That grows with the time for
+ * which the request has been postponed, so that a row of long commands cannot starve it. */
+static uint64_t patience_for(const struct conn *c)
+{
+    uint64_t late = c->late_command == c->commands ? clock_ticks() - c->late_since_ticks : 0;
+    return PATIENT_TICKS + late / 2;
+}
+
+static enum hold_result postpone(struct conn *c, uint32_t shard)
+{
+    struct worker *w = c->worker;
+    if (c->late_command != c->commands) c->late_since_ticks = clock_ticks();
+    c->late_command = c->commands;
+    if (shard == w->index) {
+        conn_postpone(c, WAIT_TURN);
+        return HOLD_POSTPONED;
+    }
+    atomic_fetch_or(&node.workers[shard]->hold.callers, shard_bit(w->index));
+    reactor_wake(reactor_of(shard));
+    backpressure__postpone(c, WAIT_SHARD, shard);
+    return HOLD_POSTPONED;
+}
+
+enum hold_result hold_begin_for(struct conn *c, uint64_t shards)
+{
+    struct worker *w = c->worker;
+    EACH_SHARD (i, shards & w->queue.shards & ~worker_holds(w))
+        if (hold_is_stalled(w, i) && !node_is_busy()) return postpone(c, i);
+    enum hold_result result = begin(w, shards, true, patience_for(c));
+    if (likely(result == HOLD_TAKEN) || (result == HOLD_BUSY && node_is_busy())) return result;
+    /* At shutdown the request stays unread, like those behind it. */
+    return postpone(c, result == HOLD_STOPS ? w->index : w->hold.missed);
 }
 
 void hold_end(struct worker *w)
@@ -266,7 +306,7 @@ void hold_end(struct worker *w)
 bool barrier_begin(struct worker *w)
 {
     borrow__give_back(w); /* Code inside a barrier expects the WALs to be written. */
-    if (begin(w, shards_all(), false, false) != HOLD_TAKEN) return false;
+    if (begin(w, shards_all(), false, FOREVER) != HOLD_TAKEN) return false;
     stat_bump(&w->hold.barriers, 1);
     return true;
 }

@@ -43,7 +43,6 @@ static inline struct multi *multi_of(const struct conn *c)
 struct multi *multi__state(struct conn *c); /* Returns c's state, creating it if needed. */
 
 /* ---- WATCH and UNWATCH (watch.c) */
-void watch__run(struct call *call);
 void watch__run_unwatch(struct call *call);
 void watch__forget(struct conn *c);
 void watch__end_iteration(struct worker *w);

@@ -64,6 +64,11 @@ static bool watch_key(struct conn *c, struct multi *m, struct bytes key)
     return ok;
 }
 
+bool watch__prepare(struct conn *c, const struct request *rq)
+{
+    return (c->flags & CONN_MULTI) || cross__hold(c, rq, dispatch__shards_of(c->worker, rq));
+}
+
 void watch__run(struct call *call)
 {
     struct conn *c = call_conn(call);
@@ -73,16 +78,8 @@ void watch__run(struct call *call)
         reply_error(call->reply, "ERR WATCH inside MULTI is not allowed");
         return;
     }
-    uint64_t shards = 0;
-    for (uint32_t i = 1; i < call->argc; i++)
-        shards |= shard_bit(worker_shard_of(w, slot_of_key(call->argv[i])));
-    enum hold_result held = hold_begin(w, shards);
-    if (held != HOLD_TAKEN) {
-        reply_error(call->reply, held == HOLD_BUSY ? script_busy() : STOPS_ERROR);
-        return;
-    }
-    bool ok = !(c->flags & CONN_CLOSING);
-    if (ok && multi__state(c)->watched == 0) {
+    bool ok = true;
+    if (multi__state(c)->watched == 0) {
         multi_of(c)->watcher = ++work_of(w)->watchers * SHARDS_MAX + w->index;
         multi_of(c)->watched_keys = 0;
     }

@@ -28,8 +28,7 @@ def may_be_awake(stopped):
 
 
 @pytest.mark.parametrize("home", [0, 1])
-def test_a_reader_between_two_parts_waits_and_nobody_else_does(pair, home):
-    """One part is granted, the shard of the other stands still."""
+def test_a_command_that_waits_for_a_shard_holds_nothing_and_shows_no_half(pair, home):
     writer, reader, bystander = pair.on(0), pair.on(0), pair.on(0)
     if home == 1:
         reader = pair.on(1)
@@ -41,41 +40,38 @@ def test_a_reader_between_two_parts_waits_and_nobody_else_does(pair, home):
     if home == 0:
         reader.send(encode(["GET", pair.a]))
         assert bystander.call("GET", pair.a2) is None
-        assert not has_reply(reader, SOON) or may_be_awake(stopped)
+        assert reader.read_raw() == b"$3\r\nold\r\n" or may_be_awake(stopped)
     else:
-        reader.send(encode(["MGET", pair.a, pair.b]))
-    assert reader.read_raw() in (b"$3\r\nnew\r\n", b"*2\r\n$3\r\nnew\r\n$3\r\nnew\r\n")
+        assert reader.call("MGET", pair.a, pair.b) in ([b"old", b"old"], [b"new", b"new"])
     assert writer.read_raw() == b"+OK\r\n"
 
 
 @pytest.mark.parametrize("order", ["relaxed", "strict"])
 def test_later_commands_of_a_connection_wait_behind_one_that_waits(pair, order):
-    writer, other, bystander = pair.on(0), pair.on(0), pair.on(0)
+    other, bystander = pair.on(0), pair.on(0)
     bystander.call("CONFIG", "SET", "pipeline-order", order)
     before = bystander.call("INFO", "keyspace")  # names no key, so it waits for nobody
     stopped = time.monotonic()
     pair.stop(1)
-    writer.send(encode(["MSET", pair.a, "new", pair.b, "new"]))
-    until_at_rest(pair.node.pid)
-    other.send(encode(["APPEND", pair.a, "1"]) + encode(["SET", pair.a2, "later"]))
+    other.send(encode(["MSET", pair.a, "new", pair.b, "new"]) + encode(["APPEND", pair.a, "1"]) + encode(["SET", pair.a2, "later"]))
     until_at_rest(pair.node.pid)
     assert bystander.call("INFO", "keyspace") == before or may_be_awake(stopped)
     assert not has_reply(other) or may_be_awake(stopped)
-    assert [other.read_raw(), other.read_raw()] == [b":4\r\n", b"+OK\r\n"]
+    assert [other.read_raw() for _ in range(3)] == [b"+OK\r\n", b":4\r\n", b"+OK\r\n"]
     assert bystander.call("INFO", "keyspace") != before
     bystander.call("CONFIG", "SET", "pipeline-order", "strict")
 
 
-def test_a_command_of_several_keys_of_one_shard_waits_in_between(pair):
+def test_commands_that_wait_for_a_shard_run_in_the_order_of_their_arrival(pair):
     first, renamer, second = pair.on(0), pair.on(0), pair.on(0)
     pair.stop(1)
     first.send(encode(["MSET", pair.a, "1", pair.b, "1"]))
     until_at_rest(pair.node.pid)
-    renamer.send(encode(["RENAME", pair.a, pair.a2]))
+    renamer.send(encode(["RENAME", pair.a, pair.b2]))
     until_at_rest(pair.node.pid)
-    second.send(encode(["MSET", pair.a2, "2", pair.b, "2"]))
+    second.send(encode(["MSET", pair.a, "2", pair.b2, "2", pair.b, "2"]))
     assert first.read_raw() == renamer.read_raw() == second.read_raw() == b"+OK\r\n"
-    assert first.call("MGET", pair.a, pair.a2, pair.b) == [None, b"2", b"2"]
+    assert first.call("MGET", pair.a, pair.b2, pair.b) == [b"2"] * 3
 
 
 def test_crossing_queues(pair):
@@ -92,22 +88,22 @@ def test_crossing_queues(pair):
         nap1.read_raw()
 
 
-def test_exec_waits_for_the_keys_of_a_transaction(pair):
+def test_exec_waits_for_a_shard_behind_an_earlier_transaction(pair):
     writer, near, far = pair.on(0), pair.on(0), pair.on(1)
     writer.call("MSET", pair.a, "old", pair.b, "old")
     for c in (near, far):
         c.call("MULTI")
         c.call("GET", pair.a)
-        c.call("GET", pair.a2)
+        c.call("GET", pair.b)
     stopped = time.monotonic()
     nap = pair.stop(1)
     writer.send(encode(["MSET", pair.a, "new", pair.b, "new"]))
     until_at_rest(pair.node.pid)
     near.send(encode(["EXEC"]) + encode(["PING"]))
     assert not has_reply(near, SOON) or may_be_awake(stopped)
-    assert near.read_raw() == b"*2\r\n$3\r\nnew\r\n$-1\r\n"
+    assert near.read_raw() == b"*2\r\n$3\r\nnew\r\n$3\r\nnew\r\n"
     assert near.read_raw() == b"+PONG\r\n"
-    assert far.call("EXEC") == [b"new", None]
+    assert far.call("EXEC") == [b"new", b"new"]
     nap.read_raw()
     for c in (near, far):
         c.call("MULTI")

@@ -12,7 +12,7 @@ from moonlib.server import start_moon
 from moonlib.setups import FULL, IOS, crossing
 from moonlib.slots import key_on
 from moonlib.together import until, until_at_rest
-from moonlib.watch import cpu_seconds, used_memory
+from moonlib.watch import Stopwatch, cpu_seconds, used_memory
 
 SHARDS = 4
 
@@ -140,16 +140,34 @@ def test_many_requests_that_wait_for_a_shard_are_all_answered():
         ask(homes[2], "DEBUG", "SLEEP", "1.5")
         for c in writers:
             c.send(b"".join(encode(["MGET", *pair]) for pair in pairs))
+        until_at_rest(node.pid)
+        watch = Stopwatch(node.pid)
         for home in (0, 3):
             assert homes[home].call("SET", key_on(1, SHARDS, "beside"), "v") == b"OK"
+        assert watch.seconds() < 0.6 and not has_reply(homes[2])
         for c in writers:
             assert [c.read_raw() for _ in pairs] == [b"*2\r\n$-1\r\n$-1\r\n"] * len(pairs)
+
+
+@pytest.mark.parametrize("waits", [[["MSET", "a", 1, "b", 1]], [["WATCH", "a", "b"]], [["MULTI"], ["INCR", "a"], ["INCR", "b"], ["EXEC"]],
+                                   [["EVAL", "return redis.call('incr', KEYS[2])", 2, "a", "b"]], [["BLMOVE", "a", "b", "LEFT", "LEFT", 0.01]]],
+                         ids=lambda waits: waits[0][0])
+def test_a_thread_serves_others_while_a_request_waits_for_a_shard(waits):
+    with start_moon(shards=SHARDS, args=(*DEBUG, "--shard-lending", "no")) as node:
+        homes = by_home(node)
+        beside = second_of_home(node, homes)[0]
+        names = {"a": key_on(1, SHARDS), "b": key_on(2, SHARDS)}
+        ask(homes[2], "DEBUG", "SLEEP", NAP)
+        homes[0].send(b"".join(encode([names.get(word, word) for word in command]) for command in waits))
+        until_at_rest(node.pid)
+        assert beside.call("SET", key_on(1, SHARDS, "beside"), "v") == b"OK" and not has_reply(homes[2])
+        assert not [reply for _ in waits if (reply := homes[0].read_raw()).startswith(b"-")]
 
 
 @pytest.mark.parametrize("held", ["of none", "long"])
 @pytest.mark.parametrize("command", ["MGET", "RENAME"])
 def test_a_key_without_a_name_is_not_taken_for_the_one_behind_it(homes, command, held):
-    """In a message it takes no room, so both begin at one place; and the request has to wait for one of them."""
+    """In a message it takes no room, so both begin at one place. A write of one of them waits meanwhile."""
     key, other = key_on(0, SHARDS, "long-name"), key_on(1, SHARDS)
     values = {"of none": b"1", "long": b"2"}
     homes[0].call("MSET", "", values["of none"], key, values["long"])
@@ -157,17 +175,17 @@ def test_a_key_without_a_name_is_not_taken_for_the_one_behind_it(homes, command,
     homes[0].send(encode(["PING"]) + encode(["MSET", key if held == "long" else "", "new", other, "new"]))
     assert homes[0].read_raw() == b"+PONG\r\n"  # its shard has read both
     until_at_rest(homes[0].pid)
-    values[held] = b"new"
     reply = homes[2].call(command, "", key)
     assert homes[0].read_raw() == b"+OK\r\n"
     if command == "MGET":
-        assert reply == list(values.values())
+        assert reply in (list(values.values()), list({**values, held: b"new"}.values()))
+        endings = [{**values, held: b"new"}]
     else:
         assert reply == b"OK"
-        values = {"of none": None, "long": values["of none"]}
+        endings = [{"of none": None, "long": b"1", held: b"new"}, {"of none": None, "long": {**values, held: b"new"}["of none"]}]
     assert homes[1].read_raw() == b"+OK\r\n"
     for c in homes.values():
-        assert [c.call("GET", ""), c.call("GET", key)] == list(values.values())
+        assert [c.call("GET", ""), c.call("GET", key)] in [list(ending.values()) for ending in endings]
 
 
 @pytest.mark.parametrize("home", [2, 3])
@@ -248,7 +266,7 @@ def test_who_has_everything_to_himself_takes_nothing_from_who_waits(thief):
 
 
 def test_an_element_is_kept_for_a_move_that_waits_for_its_target():
-    """The target was spoken for by a transaction that has begun elsewhere; the source, on the same shard, by nobody."""
+    """A DEL of the target waits for another shard, and comes before the move or after it."""
     with start_moon(shards=SHARDS, args=(*DEBUG, "--shard-lending", "no")) as node:
         homes = by_home(node)
         waiter = second_of_home(node, homes)[3]
@@ -259,8 +277,8 @@ def test_an_element_is_kept_for_a_move_that_waits_for_its_target():
         ask(homes[2], "DEL", target, key_on(1, SHARDS))
         homes[0].send(encode(["DEBUG", "SLEEP", str(2 * NAP)]) + encode(["RPUSH", source, "item"]) + encode(["LPOP", source]))
         assert [homes[0].read_raw() for _ in range(3)] == [b"+OK\r\n", b":1\r\n", b"$-1\r\n"]
-        assert waiter.read_raw() == b"$4\r\nitem\r\n" and homes[0].call("LRANGE", target, 0, -1) == [b"item"]
-        assert homes[1].read_raw() == b"+OK\r\n" and homes[2].read_raw() == b":0\r\n"
+        assert waiter.read_raw() == b"$4\r\nitem\r\n" and homes[1].read_raw() == b"+OK\r\n"
+        assert (homes[2].read_raw(), homes[0].call("LRANGE", target, 0, -1)) in ((b":0\r\n", [b"item"]), (b":1\r\n", []))
 
 
 def repeat(stop, c, commands):
