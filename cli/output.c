@@ -72,12 +72,12 @@ void output_escape(struct buf *to, struct bytes text, bool quoted)
 
 /* ---- cells */
 
-struct wal_record {
+struct unit {
     double size; /* 0 ends the list */
     const char *name;
 };
 
-static void add_with_unit(double n, const struct wal_record *unit)
+static void add_with_unit(double n, const struct unit *unit)
 {
     while (unit[1].size != 0 && n >= unit[1].size)
         unit++;
@@ -87,7 +87,7 @@ static void add_with_unit(double n, const struct wal_record *unit)
 
 static void add_cell(const struct cell *c)
 {
-    static const struct wal_record units[][7] = {
+    static const struct unit units[][7] = {
         [CELL_NUMBER] = {{1, ""}},
         [CELL_BYTES] =
             {{1, " B"}, {0x1p10, " KiB"}, {0x1p20, " MiB"}, {0x1p30, " GiB"}, {0x1p40, " TiB"}},
@@ -127,7 +127,7 @@ static void print_text(void)
 
 /* ---- tables for people */
 
-static int width_of(const char *text)
+int output_width(const char *text)
 {
     wchar_t wide[WIDTH_MAX];
     size_t count = mbstowcs(wide, text, WIDTH_MAX);
@@ -140,13 +140,13 @@ static void print_aligned(void)
     const char *text = (const char *)out.text.data;
     for (size_t at = 1, i = 0; at < out.text.len; at += strlen(text + at) + 2, i++) {
         struct column *c = &out.columns[i % out.column_count];
-        int width = width_of(text + at);
+        int width = output_width(text + at);
         if (width > c->width) c->width = width;
     }
     for (size_t at = 1, i = 0; at < out.text.len; at += strlen(text + at) + 2, i++) {
         const struct column *c = &out.columns[i % out.column_count];
         bool last = (i + 1) % out.column_count == 0;
-        int padding = c->width - width_of(text + at);
+        int padding = c->width - output_width(text + at);
         output_style((enum style)text[at - 1]);
         printf("%*s%s", c->right ? padding : 0, "", text + at);
         output_style(STYLE_PLAIN);

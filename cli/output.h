@@ -47,7 +47,9 @@ void output_row(const struct cell *cells);
 #define OUTPUT_ROW(...) output_row((const struct cell[]){__VA_ARGS__})
 void output_end(void);
 
-void output_clear_screen(void);      /* if tables go to a terminal */
+void output_clear_screen(void); /* if tables go to a terminal */
+/* How many columns of a terminal the text takes. Only its first 60 characters count, so a longer cell shifts its own row only. */
+int output_width(const char *text);
 void output_style(enum style style); /* for what is printed next, if colours are on */
 /* Appends bytes so that they cannot steer a terminal: UTF-8 stays, the rest becomes \n, \xff. `quoted`: as the shell reads it. */
 void output_escape(struct buf *out, struct bytes text, bool quoted);

@@ -12,17 +12,20 @@
 #include "shard/resp/to_json.h"
 
 #define REDIRECTS_MAX 5
+#define KEY_SCAN_S 0.3
+#define KEYS_OFFERED 100u
 
 struct shell {
     struct peer node;
     struct arena docs_arena;
     const struct resp_value *docs;
     char role[48]; /* "primary", "cluster replica" */
-    bool interactive, yes, raw, in_multi, in_txn, done;
+    struct shell_command typed;
+    bool interactive, yes, raw, pretty, in_multi, in_txn, in_workspace, done;
     double reply_timeout_s;
 };
 
-static bool is_one_of(struct bytes word, const char *names)
+bool shell_is_one_of(struct bytes word, const char *names)
 {
     for (struct bytes rest = bytes_of(names); rest.len > 0;)
         if (bytes_equal_nocase(word, fields_cut(&rest, ' '))) return true;
@@ -51,7 +54,7 @@ static void learn_role(struct shell *sh)
 
 static bool reconnect(struct shell *sh)
 {
-    sh->in_multi = sh->in_txn = false;
+    sh->in_multi = sh->in_txn = sh->in_workspace = false;
     if (peer_connect(&sh->node)) learn_role(sh);
     return sh->node.failure == CLI_OK;
 }
@@ -66,7 +69,8 @@ static void add_raw(struct buf *out, const struct resp_value *v)
     if (v->count == 0) buf_add_byte(out, '\n');
 }
 
-static void print_reply(const struct shell *sh, const struct resp_value *reply)
+static void print_reply(const struct shell *sh, struct bytes command,
+                        const struct resp_value *reply)
 {
     struct buf text = {.tag = MEM_BASE};
     bool json = output_format == OUTPUT_JSON || output_format == OUTPUT_JSONL,
@@ -76,8 +80,8 @@ static void print_reply(const struct shell *sh, const struct resp_value *reply)
         buf_add_byte(&text, '\n');
     } else if (sh->raw || output_format == OUTPUT_TSV) {
         add_raw(&text, reply);
-    } else {
-        shell_format(&text, reply);
+    } else if (!sh->pretty || !shell_add_table(&text, command, reply)) {
+        shell_format(&text, reply, sh->pretty);
     }
     if (error && sh->interactive) output_style(STYLE_RED);
     fwrite(text.data, 1, text.len, error && !sh->interactive ? stderr : stdout);
@@ -105,7 +109,7 @@ static const struct resp_value *ask(struct shell *sh, const struct resp_request 
         if (reply->type != RESP_PUSH || reply->count == 0 ||
             bytes_equal_nocase(reply->items[0].text, command->argv[0]))
             return reply;
-        print_reply(sh, reply);
+        print_reply(sh, BYTES_LIT(""), reply);
     }
 }
 
@@ -128,18 +132,21 @@ static bool follow_redirect(struct shell *sh, const struct resp_value *reply)
 static void note_state(struct shell *sh, const struct resp_request *command, bool succeeded)
 {
     struct bytes name = command->argv[0], last = command->argv[command->argc - 1];
-    if (is_one_of(name, "EXEC DISCARD RESET")) sh->in_multi = false;
+    if (shell_is_one_of(name, "EXEC DISCARD RESET")) sh->in_multi = false;
     struct bytes verb =
         bytes_is(name, "TXN") && command->argc > 1 ? command->argv[1] : BYTES_LIT("-");
-    if (is_one_of(name, "TXN.COMMIT TXN.ABORT RESET") || is_one_of(verb, "COMMIT ABORT"))
+    if (shell_is_one_of(name, "TXN.COMMIT TXN.ABORT RESET") ||
+        shell_is_one_of(verb, "COMMIT ABORT"))
         sh->in_txn = false;
     if (!succeeded || sh->in_multi) return;
     sh->in_txn |= bytes_is(name, "TXN.BEGIN") || bytes_is(verb, "BEGIN");
     sh->in_multi = bytes_is(name, "MULTI");
-    if (is_one_of(name, "SELECT RESET"))
+    sh->in_workspace |=
+        bytes_is(name, "WS") && command->argc > 1 && bytes_is(command->argv[1], "AUTH");
+    if (shell_is_one_of(name, "SELECT RESET"))
         sh->node.target.db = (uint32_t)strtoul(cli_keep(last), NULL, 10);
-    if (is_one_of(name, "REPLICAOF SLAVEOF CLUSTER")) learn_role(sh);
-    if (is_one_of(name, "AUTH HELLO") && !sh->in_txn)
+    if (shell_is_one_of(name, "REPLICAOF SLAVEOF CLUSTER")) learn_role(sh);
+    if (shell_is_one_of(name, "AUTH HELLO") && !sh->in_txn)
         sh->docs = NULL; /* this user may be told more */
     if (!bytes_is(name, "AUTH")) return;
     sh->node.target.user = command->argc == 3 ? cli_keep(command->argv[1]) : NULL;
@@ -151,7 +158,7 @@ static void print_until_interrupted(struct shell *sh)
     if (sh->interactive) puts("Waiting for messages; Ctrl-C ends it.");
     for (const struct resp_value *v = read_within(&sh->node, 0); sh->node.failure == CLI_OK;
          v = read_within(&sh->node, 0))
-        print_reply(sh, v);
+        print_reply(sh, BYTES_LIT(""), v);
 }
 
 /* ---- commands */
@@ -164,12 +171,13 @@ static enum cli_exit send_command(struct shell *sh, const struct resp_request *c
     if (sh->node.failure == CLI_FAILED && bytes_is(command->argv[0], "SHUTDOWN"))
         return CLI_OK; /* it has no reply */
     if (sh->node.failure == CLI_OK) {
-        print_reply(sh, reply);
+        print_reply(sh, command->argv[0], reply);
         note_state(sh, command, reply->type != RESP_ERROR);
         if (reply->type == RESP_ERROR)
             return peer_exit_of(reply->text) == CLI_REFUSED ? CLI_FAILED
                                                             : peer_exit_of(reply->text);
-        if (!sh->in_multi && is_one_of(command->argv[0], "SUBSCRIBE PSUBSCRIBE SSUBSCRIBE MONITOR"))
+        if (!sh->in_multi &&
+            shell_is_one_of(command->argv[0], "SUBSCRIBE PSUBSCRIBE SSUBSCRIBE MONITOR"))
             print_until_interrupted(sh);
     }
     if (cli_interrupted) { /* a new connection is the only way to end a wait */
@@ -183,13 +191,13 @@ static enum cli_exit send_command(struct shell *sh, const struct resp_request *c
 static enum cli_exit run_command(struct shell *sh, const struct resp_request *command)
 {
     struct bytes name = command->argv[0];
-    sh->done = is_one_of(name, "exit quit");
+    sh->done = shell_is_one_of(name, "exit quit");
     if (sh->done) return CLI_OK;
     if (sh->node.failure != CLI_OK && !reconnect(sh)) return peer_check(&sh->node);
     if (bytes_is(name, "help"))
         return shell_help(docs_of(sh), &(struct resp_request){.argv = command->argv + 1,
                                                               .argc = command->argc - 1});
-    if (!sh->yes && is_one_of(name, "FLUSHALL FLUSHDB SHUTDOWN")) {
+    if (!sh->yes && shell_is_one_of(name, "FLUSHALL FLUSHDB SHUTDOWN")) {
         char question[400];
         snprintf(question, sizeof question, "Run %.*s on %s (%s)?", BYTES_ARG(name),
                  sh->node.address, sh->role);
@@ -198,21 +206,25 @@ static enum cli_exit run_command(struct shell *sh, const struct resp_request *co
     return send_command(sh, command);
 }
 
-static enum cli_exit run_line(struct shell *sh, struct bytes line)
+/* Runs what has been gathered, and makes room for the next command. */
+static enum cli_exit run_gathered(struct shell *sh)
 {
     struct arena arena;
     struct resp_request command;
     enum cli_exit code = CLI_OK;
-    (void)fields_skip(&line, "\xef\xbb\xbf");
-    struct bytes rest = line, text = fields_cut(&rest, '\n');
-    if (text.len == 0 || text.data[0] == '#') return CLI_OK;
+    struct bytes text = buf_bytes(&sh->typed.text);
+    bool is_open = sh->typed.quote != 0;
+    sh->typed = (struct shell_command){.text = sh->typed.text};
+    sh->typed.text.len = 0;
+    if (text.len == 0) return CLI_OK;
     arena_init(&arena);
-    if (!shell_split(&arena, text, &command)) {
-        code = cli_fail(CLI_USAGE, NULL, "shell: %s",
-                        memchr(text.data, 0, text.len) != NULL
-                            ? "the line has a NUL byte: save the file as UTF-8"
-                        : text.len >= INLINE_BYTES_MAX ? "the line is longer than 64 KiB"
-                                                       : "quotes do not match");
+    if (is_open || !shell_split(&arena, text, &command)) {
+        code =
+            cli_fail(CLI_USAGE, NULL, "shell: %s",
+                     memchr(text.data, 0, text.len) != NULL
+                         ? "the line has a NUL byte: save the file as UTF-8"
+                     : text.len >= INLINE_BYTES_MAX && !is_open ? "the line is longer than 64 KiB"
+                                                                : "quotes do not match");
     } else if (command.argc > 0) {
         if (sh->interactive && shell_may_remember(docs_of(sh), &command))
             editor_remember(cli_keep(text));
@@ -222,11 +234,74 @@ static enum cli_exit run_line(struct shell *sh, struct bytes line)
     return code;
 }
 
+static enum cli_exit take_line(struct shell *sh, struct bytes line)
+{
+    bool is_whole = shell_add_line(&sh->typed, line);
+    return is_whole || sh->typed.text.len >= INLINE_BYTES_MAX ? run_gathered(sh) : CLI_OK;
+}
+
+/* ---- completion of keys */
+
+static void offer_key(struct bytes key, bool is_quoted, struct buf *out)
+{
+    size_t before = out->len;
+    output_escape(out, key, false);
+    if (is_quoted || key.len == 0 || out->len - before != key.len ||
+        memchr(key.data, ' ', key.len) != NULL || memchr(key.data, '"', key.len) != NULL ||
+        memchr(key.data, '\'', key.len) != NULL) {
+        out->len = before;
+        output_escape(out, key, true);
+    }
+    buf_add_byte(out, '\n');
+}
+
+/* Somebody waits for this, so it ends early on a large database. */
+static void scan_keys(struct peer *node, struct bytes start, struct buf *out)
+{
+    bool is_quoted = fields_skip(&start, "\"");
+    struct buf pattern = {.tag = MEM_BASE};
+    char cursor[64] = "0";
+    for (size_t i = 0; i < start.len; i++)
+        buf_addf(&pattern, "%s%c", strchr("*?[]\\", start.data[i]) != NULL ? "\\" : "",
+                 start.data[i]);
+    buf_addf(&pattern, "*%c", 0);
+    double deadline_s = cli_now_s() + KEY_SCAN_S;
+    for (uint32_t found = 0; found < KEYS_OFFERED && cli_now_s() < deadline_s;) {
+        const struct resp_value *page =
+            PEER_TRY(node, "SCAN", cursor, "MATCH", (const char *)pattern.data, "COUNT", "5000");
+        if (page->count != 2) break;
+        for (uint32_t i = 0; i < page->items[1].count && found < KEYS_OFFERED; i++, found++)
+            offer_key(page->items[1].items[i].text, is_quoted, out);
+        snprintf(cursor, sizeof cursor, "%.*s", BYTES_ARG(page->items[0].text));
+        if (strcmp(cursor, "0") == 0) break;
+    }
+    buf_free(&pattern);
+}
+
+/* A connection of its own covers a whole cluster, and stays out of MULTI and TXN. Only the user's own knows the workspace. */
+static void find_keys(void *arg, struct bytes start, struct buf *out)
+{
+    struct shell *sh = arg;
+    struct peer other = PEER("shell");
+    if (sh->in_workspace) {
+        if (!sh->in_multi && !sh->in_txn) scan_keys(&sh->node, start, out);
+        return;
+    }
+    other.target = sh->node.target;
+    other.target.timeout_s = 1;
+    if (peer_connect(&other)) {
+        (void)PEER_TRY(&other, "CLIENT", "CAPA", "proxy");
+        scan_keys(&other, start, out);
+    }
+    peer_close(&other);
+}
+
 /* ---- the three ways in */
 
 static enum cli_exit run_terminal(struct shell *sh)
 {
-    editor_open();
+    static const struct resp_value no_docs = {.type = RESP_MAP};
+    editor_open(find_keys, sh);
     cli_catch_interrupt();
     puts("Type a command, or `help`.");
     while (!sh->done) {
@@ -237,9 +312,12 @@ static enum cli_exit run_terminal(struct shell *sh)
                  sh->in_multi ? " (MULTI)"
                  : sh->in_txn ? " (TXN)"
                               : "");
-        const char *line = editor_read(docs_of(sh), prompt);
+        bool goes_on = sh->typed.lines > 0;
+        const char *line =
+            goes_on ? editor_read(&no_docs, "...> ") : editor_read(docs_of(sh), prompt);
         if (line == NULL) break;
-        (void)run_line(sh, bytes_of(line));
+        if (line == editor_cancelled) sh->typed.text.len = sh->typed.quote = 0;
+        (void)take_line(sh, bytes_of(line));
     }
     editor_close();
     return CLI_OK;
@@ -268,11 +346,14 @@ static enum cli_exit run_pipe(struct shell *sh)
             return cli_fail(CLI_FAILED, NULL, "shell: no memory for the input");
         len = getline(&line, &room, input);
     }
-    for (size_t number = 1; len >= 0; number++) {
-        struct bytes text = bytes_view(line, (size_t)len);
-        (void)fields_skip(&text, "\xef\xbb\xbf");
-        enum cli_exit code = run_line(sh, text);
-        if (code != CLI_OK) return cli_fail(code, NULL, "shell: stopped at line %zu", number);
+    for (size_t number = 1; len >= 0 || sh->typed.lines > 0; number++) {
+        size_t first = number - sh->typed.lines;
+        enum cli_exit code =
+            len >= 0 ? take_line(sh, bytes_view(line, (size_t)len))
+                     : cli_fail(CLI_USAGE, NULL, "shell: %s",
+                                sh->typed.quote != 0 ? "quotes do not match"
+                                                     : "the last line ends with a backslash");
+        if (code != CLI_OK) return cli_fail(code, NULL, "shell: stopped at line %zu", first);
         len = sh->done ? -1 : getline(&line, &room, input);
     }
     return CLI_OK;
@@ -291,12 +372,16 @@ static enum cli_exit run_words(struct shell *sh, char **words, uint32_t count)
 
 enum cli_exit cli_shell(int argc, char **argv)
 {
-    struct shell sh = {.node = PEER("shell")};
+    struct shell sh = {.node = PEER("shell"), .typed.text.tag = MEM_BASE};
     const struct args_option options[] = {
         {.name = "raw",
          .kind = ARGS_FLAG,
          .target = &sh.raw,
          .help = "values as they are, one a line"},
+        {.name = "pretty",
+         .kind = ARGS_FLAG,
+         .target = &sh.pretty,
+         .help = "tables, indented JSON and short vectors, as at a terminal"},
         {.name = "yes",
          .kind = ARGS_FLAG,
          .target = &sh.yes,
@@ -317,6 +402,7 @@ enum cli_exit cli_shell(int argc, char **argv)
     enum args_result parsed = args_parse(&args, argc, argv);
     if (parsed != ARGS_DONE) return parsed == ARGS_HELPED ? CLI_OK : CLI_USAGE;
     sh.interactive = args.rest_count == 0 && isatty(STDIN_FILENO) && isatty(STDOUT_FILENO);
+    sh.pretty |= isatty(STDOUT_FILENO) != 0;
     sh.reply_timeout_s = sh.interactive ? 0 : sh.node.target.timeout_s;
     enum cli_exit code = peer_open(&sh.node);
     if (code == CLI_OK) {
@@ -327,5 +413,6 @@ enum cli_exit cli_shell(int argc, char **argv)
     }
     peer_close(&sh.node);
     arena_free(&sh.docs_arena);
+    buf_free(&sh.typed.text);
     return code;
 }

@@ -6,11 +6,31 @@
 #include "shard/resp/fields.h"
 #include "shard/resp/parse.h"
 
-/* ---- shell_text.c */
+/* Whether the word is one of the names, which stand between blanks, in any case. */
+bool shell_is_one_of(struct bytes word, const char *names);
+
+/* ---- shell_input.c */
+/* The lines of one command, joined into one. */
+struct shell_command {
+    struct buf text;
+    size_t lines, quoted_at;
+    uint8_t quote; /* the one that is open, or 0 */
+};
+/* False: the command goes on in the next line, after a backslash or inside quotes. */
+bool shell_add_line(struct shell_command *command, struct bytes line);
 /* Words as redis-cli reads them, in the arena. False: quotes do not match, or the line is too long. */
 bool shell_split(struct arena *arena, struct bytes line, struct resp_request *out);
-/* A reply for people, with a line end. */
-void shell_format(struct buf *out, const struct resp_value *reply);
+
+/* ---- shell_text.c, shell_table.c, shell_values.c */
+/* Of a vector with at least VECTOR_LONG numbers, people see the first VECTOR_SHOWN. */
+#define VECTOR_LONG 16u
+#define VECTOR_SHOWN 3u
+#define ON_ONE_LINE (-1)
+/* A reply as redis-cli shows it, with a line end. With `decodes`, its strings go through shell_add_decoded(). */
+void shell_format(struct buf *out, const struct resp_value *reply, bool decodes);
+/* These two append nothing and return false for what they cannot show. `indent` may be ON_ONE_LINE. */
+bool shell_add_table(struct buf *out, struct bytes command, const struct resp_value *reply);
+bool shell_add_decoded(struct buf *out, struct bytes text, int indent);
 
 /* ---- shell_docs.c */
 /* Appends what may follow the words so far. */
@@ -18,14 +38,18 @@ void shell_hint(const struct resp_value *docs, const struct resp_request *typed,
 /* Appends, a line each, the commands, subcommands or options that begin with `start`. */
 void shell_candidates(const struct resp_value *docs, const struct resp_request *before,
                       struct bytes start, struct buf *out);
+/* Whether the next argument may be a key. */
+bool shell_expects_key(const struct resp_value *docs, const struct resp_request *before);
 /* False unless the node has said that no argument of this line is a secret. */
 bool shell_may_remember(const struct resp_value *docs, const struct resp_request *command);
 /* Prints `help COMMAND`, `help @GROUP` or `help @all`. */
 enum cli_exit shell_help(const struct resp_value *docs, const struct resp_request *topic);
 
 /* ---- shell_editor.c: the terminal */
-void editor_open(void);
-/* The line lasts until the next call. NULL: the end. */
+/* `find_keys` appends, a line each and as they are typed, some keys that begin with `start`. */
+void editor_open(void (*find_keys)(void *arg, struct bytes start, struct buf *out), void *arg);
+/* The line lasts until the next call. It is NULL at the end, and editor_cancelled after Ctrl-C. */
+extern const char editor_cancelled[];
 const char *editor_read(const struct resp_value *docs, const char *prompt);
 void editor_remember(const char *line);
 void editor_close(void);

@@ -84,18 +84,47 @@ bool shell_may_remember(const struct resp_value *docs, const struct resp_request
     return true;
 }
 
+static bool is_plain(const struct resp_value *argument)
+{
+    return fields_get(argument, "flags")->null && fields_get(argument, "token")->null &&
+           fields_get(argument, "arguments")->null;
+}
+
+static uint32_t plain_arguments_typed(const struct resp_value *list, uint32_t typed)
+{
+    uint32_t done = 0;
+    while (done < list->count && done < typed && is_plain(&list->items[done]))
+        done++;
+    return done;
+}
+
 /* Plain arguments that were typed are left out; from the first optional or repeated one on, all is shown. */
 void shell_hint(const struct resp_value *docs, const struct resp_request *typed, struct buf *out)
 {
-    uint32_t used, done = 0;
+    uint32_t used;
     const struct resp_value *list = fields_get(find(docs, typed, &used), "arguments");
-    for (; done < list->count && used + done < typed->argc; done++) {
-        const struct resp_value *a = &list->items[done];
-        if (!fields_get(a, "flags")->null || !fields_get(a, "token")->null ||
-            !fields_get(a, "arguments")->null)
-            break;
-    }
-    add_arguments(out, list, done, " ");
+    add_arguments(out, list, plain_arguments_typed(list, typed->argc - used), " ");
+}
+
+static bool has_key(const struct resp_value *argument)
+{
+    const struct resp_value *parts = fields_get(argument, "arguments");
+    bool found = bytes_is(fields_get(argument, "type")->text, "key");
+    for (uint32_t i = 0; i < parts->count; i++)
+        found |= has_key(&parts->items[i]);
+    return found;
+}
+
+/* After the first optional or repeated argument the place is unknown, so any later key counts. */
+bool shell_expects_key(const struct resp_value *docs, const struct resp_request *before)
+{
+    uint32_t used;
+    const struct resp_value *list = fields_get(find(docs, before, &used), "arguments");
+    uint32_t next = plain_arguments_typed(list, before->argc - used);
+    if (next < list->count && is_plain(&list->items[next])) return has_key(&list->items[next]);
+    while (next < list->count && !has_key(&list->items[next]))
+        next++;
+    return next < list->count;
 }
 
 /* "config|get" as "CONFIG GET". */
@@ -133,7 +162,9 @@ void shell_candidates(const struct resp_value *docs, const struct resp_request *
         if (before->argc > 0) (void)fields_cut(&name, '|');
         offer(name, start, out);
     }
-    offer_tokens(doc, start, out);
+    const struct resp_value *list = fields_get(doc, "arguments");
+    uint32_t next = plain_arguments_typed(list, before->argc - used);
+    if (next == list->count || !is_plain(&list->items[next])) offer_tokens(doc, start, out);
 }
 
 static void show_entry(struct bytes name, const struct resp_value *doc)
@@ -177,6 +208,7 @@ enum cli_exit shell_help(const struct resp_value *docs, const struct resp_reques
     if (topic->argc == 0) {
         puts("help COMMAND   its arguments and what it does\n"
              "help @GROUP    all commands of a group: @string, @hash, @server, … @all\n"
+             "A command goes on in the next line after \\, and while a quote is open.\n"
              "Tab completes, Ctrl-R searches the history, Ctrl-C ends a wait, Ctrl-D or `exit` "
              "leaves.");
         return CLI_OK;

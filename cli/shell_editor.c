@@ -10,6 +10,7 @@
 #include <wchar.h>
 
 #include "cli/output.h"
+#include "shard/base/utf8.h"
 
 #define HISTORY_LINES 1000
 
@@ -18,7 +19,11 @@ static struct {
     History *history;
     char history_path[PATH_MAX], prompt[400];
     const struct resp_value *docs;
+    void (*find_keys)(void *arg, struct bytes start, struct buf *out);
+    void *arg;
 } editor;
+
+const char editor_cancelled[] = "";
 
 static char *give_prompt(EditLine *line)
 {
@@ -68,8 +73,16 @@ static int read_key(EditLine *line, wchar_t *key_out)
     return (int)n;
 }
 
+static int characters_of(struct bytes text)
+{
+    int count = 0;
+    for (size_t i = 0; i < text.len; i++)
+        count += (text.data[i] & 0xc0) != 0x80;
+    return count;
+}
+
 /* Types what all candidates begin with; if that is nothing new, lists them. */
-static void apply_candidates(EditLine *line, struct bytes candidates, size_t typed)
+static void apply_candidates(EditLine *line, struct bytes candidates, struct bytes typed)
 {
     struct bytes rest = candidates, common = fields_cut(&rest, '\n');
     bool unique = true;
@@ -79,11 +92,14 @@ static void apply_candidates(EditLine *line, struct bytes candidates, size_t typ
         while (common.len > other.len || memcmp(common.data, other.data, common.len) != 0)
             common.len--;
     }
-    if (unique || common.len > typed) {
-        char word[128];
-        snprintf(word, sizeof word, "%.*s%s", BYTES_ARG(common), unique ? " " : "");
-        el_deletestr(line, (int)typed);
-        (void)el_insertstr(line, word);
+    while (!utf8_is_valid(common))
+        common.len--;
+    if (unique || common.len > typed.len) {
+        struct buf word = {.tag = MEM_BASE};
+        buf_addf(&word, "%.*s%s%c", BYTES_ARG(common), unique ? " " : "", 0);
+        el_deletestr(line, characters_of(typed));
+        (void)el_insertstr(line, (const char *)word.data);
+        buf_free(&word);
         return;
     }
     putchar('\n');
@@ -95,25 +111,33 @@ static unsigned char complete(EditLine *line, int key)
 {
     (void)key;
     const LineInfo *info = el_line(line);
-    const char *word = info->cursor;
-    while (word > info->buffer && word[-1] != ' ')
-        word--;
+    const char *word = info->buffer;
+    bool is_quoted = false;
+    for (const char *at = word; at < info->cursor; at++) {
+        is_quoted ^= *at == '"' && (at == info->buffer || at[-1] != '\\');
+        if (*at == ' ' && !is_quoted) word = at + 1;
+    }
     struct bytes start = bytes_view(word, (size_t)(info->cursor - word));
     struct arena arena;
     struct resp_request before;
     struct buf candidates = {.tag = MEM_BASE};
     arena_init(&arena);
-    if (shell_split(&arena, bytes_view(info->buffer, (size_t)(word - info->buffer)), &before))
+    if (shell_split(&arena, bytes_view(info->buffer, (size_t)(word - info->buffer)), &before)) {
         shell_candidates(editor.docs, &before, start, &candidates);
-    if (candidates.len > 0) apply_candidates(line, buf_bytes(&candidates), start.len);
+        if (shell_expects_key(editor.docs, &before))
+            editor.find_keys(editor.arg, start, &candidates);
+    }
+    if (candidates.len > 0) apply_candidates(line, buf_bytes(&candidates), start);
     buf_free(&candidates);
     arena_free(&arena);
     return CC_REDISPLAY;
 }
 
-void editor_open(void)
+void editor_open(void (*find_keys)(void *arg, struct bytes start, struct buf *out), void *arg)
 {
     HistEvent event;
+    editor.find_keys = find_keys;
+    editor.arg = arg;
     const char *home = getenv("HOME");
     if (home != NULL)
         snprintf(editor.history_path, sizeof editor.history_path, "%s/.moonctl_history", home);
@@ -126,7 +150,8 @@ void editor_open(void)
     el_set(editor.line, EL_PROMPT, give_prompt);
     el_set(editor.line, EL_HIST, history, editor.history);
     el_set(editor.line, EL_GETCFN, read_key);
-    el_wset(editor.line, EL_ADDFN, L"complete", L"Complete a command or an option", complete);
+    el_wset(editor.line, EL_ADDFN, L"complete", L"Complete a command, an option or a key",
+            complete);
     el_set(editor.line, EL_BIND, "^I", "complete", NULL);
     el_set(editor.line, EL_BIND, "^R", "em-inc-search-prev", NULL);
     el_set(editor.line, EL_BIND, "^W", "ed-delete-prev-word", NULL);
@@ -142,7 +167,7 @@ const char *editor_read(const struct resp_value *docs, const char *prompt)
     el_resize(editor.line);
     const char *line = el_gets(editor.line, &count);
     if (line == NULL) putchar('\n');
-    if (line == NULL && cli_interrupted) line = "";
+    if (line == NULL && cli_interrupted) line = editor_cancelled;
     cli_interrupted = false; /* it was meant for the line, not for its command */
     return line;
 }

@@ -1,26 +1,13 @@
-/* Text to commands, and replies to text. */
+/* Replies as redis-cli shows them. */
 #include "cli/shell.h"
 
 #include <stdio.h>
 
 #include "cli/output.h"
 
-/* By the parser of inline commands; the blank in front keeps it from taking '*' for RESP. */
-bool shell_split(struct arena *arena, struct bytes line, struct resp_request *out)
-{
-    static const struct resp_limits limits = {
-        .multibulk_max = INT32_MAX, .bulk_max = INT32_MAX, .authenticated = true};
-    struct resp_parser parser = {.resume_at = 0};
-    uint8_t *text = arena_alloc(arena, line.len + 2);
-    text[0] = ' ';
-    memcpy(text + 1, line.data, line.len);
-    text[line.len + 1] = '\n';
-    return resp_parse(&parser, &limits, arena, text, line.len + 2, out) == RESP_DONE;
-}
+static void add_value(struct buf *out, const struct resp_value *v, int indent, bool decodes);
 
-static void add_value(struct buf *out, const struct resp_value *v, int indent);
-
-static void add_aggregate(struct buf *out, const struct resp_value *v, int indent)
+static void add_aggregate(struct buf *out, const struct resp_value *v, int indent, bool decodes)
 {
     bool is_map = v->type == RESP_MAP;
     int digits = snprintf(NULL, 0, "%u", v->count), inner = indent + digits + 2;
@@ -32,11 +19,11 @@ static void add_aggregate(struct buf *out, const struct resp_value *v, int inden
                  is_map                  ? '#'
                  : v->type == RESP_ARRAY ? ')'
                                          : (char)v->type);
-        add_value(out, &v->items[is_map ? 2 * i : i], inner);
+        add_value(out, &v->items[is_map ? 2 * i : i], inner, decodes);
         if (!is_map) continue;
         const struct resp_value *value = &v->items[2 * i + 1];
         buf_addf(out, " =>%s%*s", value->count > 0 ? "\n" : "", value->count > 0 ? inner : 1, "");
-        add_value(out, value, inner);
+        add_value(out, value, inner, decodes);
     }
 }
 
@@ -50,7 +37,7 @@ static void add_lines(struct buf *out, struct bytes text, int indent)
     }
 }
 
-static void add_value(struct buf *out, const struct resp_value *v, int indent)
+static void add_value(struct buf *out, const struct resp_value *v, int indent, bool decodes)
 {
     switch (v->null ? RESP_NULL : v->type) {
     case RESP_NULL:
@@ -66,7 +53,7 @@ static void add_value(struct buf *out, const struct resp_value *v, int indent)
                  BYTES_ARG(v->text));
         break;
     case RESP_BULK:
-        output_escape(out, v->text, true);
+        if (!decodes || !shell_add_decoded(out, v->text, indent)) output_escape(out, v->text, true);
         break;
     case RESP_ERROR:
     case RESP_BLOB_ERROR:
@@ -82,13 +69,13 @@ static void add_value(struct buf *out, const struct resp_value *v, int indent)
     case RESP_SET:
     case RESP_PUSH:
     case RESP_ATTRIBUTE:
-        add_aggregate(out, v, indent);
+        add_aggregate(out, v, indent, decodes);
         break;
     }
 }
 
-void shell_format(struct buf *out, const struct resp_value *reply)
+void shell_format(struct buf *out, const struct resp_value *reply, bool decodes)
 {
-    add_value(out, reply, 0);
+    add_value(out, reply, 0, decodes);
     buf_add_byte(out, '\n');
 }

@@ -7,6 +7,7 @@ import pty
 import select
 import signal
 import socket
+import struct
 import subprocess
 import termios
 
@@ -235,6 +236,67 @@ def test_shell_in_scripts(node):
     assert node.call("DBSIZE") == 2
     ctl(node, "shell", "--yes", "flushall")
     assert node.call("DBSIZE") == 0
+
+
+def test_shell_takes_continued_lines(node):
+    script = """# It's a comment.\r\n> RPUSH l one \\\r\n  "two\nlines" 'it\\'s\n"\\x41"' "no \\\nbreak" back\\\nPING\n"""
+    assert ctl(node, "shell", stdin=script).stdout == "(integer) 5\nPONG\n"
+    assert node.call("LRANGE", "l", 0, -1) == [b"one", b"two\nlines", b"it's\n\"\\x41\"", b"no break", b"back\\"]
+    for cut_short, said in (("DEL l \\\n", "backslash"), ("DEL l 'a\nPING\n", "quotes"), ("DEL l \\\n" + "a \\\n" * 40000 + "b", "64 KiB")):
+        told = ctl(node, "shell", stdin="PING\n" + cut_short, code=USAGE).stderr
+        assert said in told and "stopped at line 2" in told
+    assert node.call("EXISTS", "l") == 1
+
+
+def pretty(node, *words):
+    return ctl(node, "shell", "--pretty", *words).stdout
+
+
+def test_shell_prints_tables(node):
+    cypher = "CREATE p = (a:Moon {name: 'Io'})<-[:HAS]-() RETURN a.name AS name, p, vecf32(range(1, 20)) AS v, null AS none"
+    assert pretty(node, "GRAPH.QUERY", "g", cypher).startswith("""\
+name  p                                   v                        none
+----  ----------------------------------  -----------------------  ----
+Io    (0:Moon {name: "Io"})<-[0:HAS]-(1)  [1, 2, 3, … 20 numbers]  null
+(1 row)
+Labels added: 1
+""")
+    node.call(*"FT.CREATE docs SCHEMA t TEXT SORTABLE".split())
+    node.call("HSET", "doc:1", "t", "a\x1b[2J", "v", struct.pack("<384f", *[0.25] * 384))
+    node.call("HSET", "doc:2", "t", "b", "id", "7")
+    assert pretty(node, *"FT.SEARCH docs * SORTBY t".split()) == """\
+__key  t         v                                    id
+-----  --------  -----------------------------------  --
+doc:1  a\\x1b[2J  [0.25, 0.25, 0.25, … 384 × FLOAT32]
+doc:2  b                                              7
+(2 rows of 2)
+"""
+    assert pretty(node, *"FT.AGGREGATE docs * GROUPBY 0 REDUCE COUNT 0 AS n".split()) == "n\n-\n2\n(1 row of 1)\n"
+    assert pretty(node, "FT.SEARCH", "docs", "absent") == "(0 rows of 0)\n"
+    assert "× FLOAT32" in pretty(node, "HGETALL", "doc:1")
+    assert ctl(node, "shell", "GRAPH.QUERY", "g", "RETURN 1 AS n").stdout.startswith('1) 1) "n"'), "a program gets what it always got"
+
+
+def test_shell_indents_json(node):
+    document = {"name": 'a "b", {c}\\', "none": {}, "list": [[], {"on": True}], "é": -1.5e-30}
+    node.call("SET", "j", json.dumps(document, ensure_ascii=False, separators=(",", ":")))
+    assert pretty(node, "GET", "j") == json.dumps(document, ensure_ascii=False, indent=2) + "\n"
+    node.call("JSON.SET", "d", "$", json.dumps({"size": [1, 2], "vec": list(range(384))}))
+    assert pretty(node, "JSON.GET", "d") == '{\n  "size": [1, 2],\n  "vec": [0, 1, 2, … 384 numbers]\n}\n'
+    for other in ('{"a":1} x', '["\x1b"]', '["\x9b"]', "[1 2]", '{"a', "[" * 10000, "[hello]", "[1,", '["\\'):
+        node.call("SET", "j", other.encode())
+        assert pretty(node, "GET", "j") == ctl(node, "shell", "GET", "j").stdout
+
+
+def test_shell_completes_keys_of_the_whole_cluster(cluster, tmp_path):
+    first = cluster.nodes[0]
+    ctl(first, "shell", stdin='SET a:only 1\nSET b:größe 2\nSET "c: spaced" 3\nSET *star 4\n')
+    with Terminal("shell", "-p", first.port, HOME=str(tmp_path)) as shell:
+        for start, value in (("a:", 1), ("b:grö", 2), ("c:", 3), ('"c: s', 3), ("*", 4)):
+            shell.edit(f"get {start}\t\r", f'"{value}"\r\n', "primary> ")
+        shell.edit("del \\\r", "...> ")
+        shell.edit("a:only\r", "(integer) 1", "primary> ")
+    ctl(first, "shell", stdin='DEL b:größe\nDEL "c: spaced"\nDEL *star\n')
 
 
 def test_shell_at_a_terminal(node, tmp_path):
