@@ -14,7 +14,7 @@ struct packed {
 };
 
 enum group { MONTHS, DAYS, NANOS };
-static const struct wal_record {
+static const struct unit {
     const char *name;
     enum group group;
     int64_t size;
@@ -42,7 +42,7 @@ static const struct wal_record {
     {"nanosecondsOfSecond", NANOS, 1, SECOND_NANOS},
 };
 
-static const struct wal_record *unit_named(struct gctx *c, struct bytes name, bool to_read)
+static const struct unit *unit_named(struct gctx *c, struct bytes name, bool to_read)
 {
     for (size_t i = 0; i < COUNT_OF(units); i++)
         if (bytes_is(name, units[i].name) && (to_read || units[i].wrap == 0)) return &units[i];
@@ -143,7 +143,7 @@ bool duration_from_map(struct gctx *c, struct gvalue map, struct gvalue *out)
     struct duration d = {0};
     long double amounts[3] = {0};
     for (uint32_t i = 0; i < map.len; i++) {
-        const struct wal_record *unit = unit_named(c, map.entries[i].key, false);
+        const struct unit *unit = unit_named(c, map.entries[i].key, false);
         struct gvalue v = map.entries[i].value;
         if (unit == NULL) return false;
         if (!gv_is_number(v)) return gv__mismatch(c, unit->name, GV_NUMBER, v);
@@ -158,7 +158,7 @@ bool duration_from_map(struct gctx *c, struct gvalue map, struct gvalue *out)
 
 bool duration_field(struct gctx *c, struct duration d, struct bytes name, struct gvalue *out)
 {
-    const struct wal_record *unit = unit_named(c, name, true);
+    const struct unit *unit = unit_named(c, name, true);
     if (unit == NULL) return false;
     /* -0.1 seconds read as -1 second and 900 milliseconds. */
     bool is_fraction = unit->group == NANOS && unit->size < SECOND_NANOS;
