@@ -11,10 +11,11 @@ NAMESPACES = ["vector", "text", "cache", "session", "graph", "json", "txn", "mq"
 # Rust has no optional arguments, so one Python method may be several there. A module before the dot is another namespace.
 METHODS = {
     "vector.cache_search": "cache.lookup", "vector.create_index": "create_index create_index_opts",
-    "vector.search": "search search_opts search_raw session.search_opts expand", "vector.recommend": "recommend recommend_by",
+    "vector.search": "search search_opts search_raw search_page session.search_opts expand", "vector.recommend": "recommend recommend_by",
     "vector.navigate": "navigate navigate_opts", "text.create_text_index": "create_index create_index_opts create_temporal_index",
-    "text.drop_text_index": "drop_index", "text.text_search": "search search_opts search_as_of",
-    "text.hybrid_search": "hybrid_search hybrid_search_opts", "cache.lookup": "lookup field", "cache.store": "store field",
+    "text.drop_text_index": "drop_index", "text.text_search": "search search_opts search_as_of search_page",
+    "text.hybrid_search": "hybrid_search hybrid_search_opts hybrid_search_page",
+    "cache.lookup": "lookup field", "cache.store": "store field",
     "session.search": "search search_opts", "session.reset": "clear", "session.set_ttl": "expire",
     "graph.query": "query query_with_params", "graph.ro_query": "ro_query query_at query_in_time",
     "graph.explain": "explain explain_with_params", "graph.profile": "profile profile_with_params",
@@ -31,6 +32,7 @@ ARGUMENTS = {
     "xx": "Existing", "workspace_id": "id", "max_keys": "keys", "max_bytes": "bytes", "max_ops": "ops", "start": "start|from", "end": "to",
     "kind": "Entity", "entity_id": "Entity", "action": "text", "lease_ms": "lease", "block_ms": "block", "delay_ms": "delay",
     "dedup_window_ms": "dedup_window", "debounce_ms": "debounce", "timeout_ms": "timeout", "weight": "properties",
+    "sort_by": "SortBy", "descending": "Descending", "offset": "offset|page", "vector.search.limit": "page",
     "cache.count": "", "vector.cache_search.field_name": "",
 }
 
@@ -85,10 +87,10 @@ def test_rust_has_each_argument_of_python(namespace):
 
 
 def test_both_have_the_same_namespaces_options_and_helpers():
-    in_rust = signatures("client", "MoonClient")
+    in_rust = signatures("client", "MoonClient") | signatures("pipeline", "MoonClient")
     own = {name for kind in MoonClient.__mro__[:2] for name, value in vars(kind).items() if isinstance(value, property)}
     assert own == set(NAMESPACES) == {name for name, rest in in_rust.items() if rest.endswith("Commands")}
-    assert {"in_workspace", "is_cluster"} <= set(in_rust) & set(dir(MoonClient))
+    assert {"in_workspace", "is_cluster", "pipeline"} <= set(in_rust) & set(dir(MoonClient))
     options = [name for name, p in inspect.signature(MoonClient).parameters.items() if p.kind == p.KEYWORD_ONLY]
     assert len(options) == 3 and all(f"pub {name}:" in source("client") for name in options)
     helpers = {name for name, value in vars(encoding).items() if inspect.isfunction(value) and not name.startswith("_")}

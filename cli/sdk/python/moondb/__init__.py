@@ -5,14 +5,16 @@ from .cdc import AsyncSubscription, ChangeBatch, ChangeEvent, SlotInfo, Subscrip
 from .client import AsyncMoonClient, MoonClient
 from .encoding import any_word, decode_vector, encode_sparse, encode_vector, escape
 from .mq import Message, QueueInfo
+from .pipeline import AsyncPipeline, Pipeline
 from .temporal import KeyChange, RetentionRule
 from .txn import AsyncTransaction, Transaction, TransactionConflict
-from .types import CacheSearchResult, GraphEdge, GraphHit, GraphNode, GraphPath, IndexInfo, QueryResult, SearchResult, TextSearchHit
+from .types import CacheSearchResult, GraphEdge, GraphHit, GraphNode, GraphPath, Hits, IndexInfo, QueryResult, SearchResult, TextSearchHit
 from .workspace import WorkspaceInfo
 
 __all__ = [
     "Apply",
     "AsyncMoonClient",
+    "AsyncPipeline",
     "AsyncSubscription",
     "AsyncTransaction",
     "Avg",
@@ -27,6 +29,7 @@ __all__ = [
     "GraphNode",
     "GraphPath",
     "GroupBy",
+    "Hits",
     "IndexInfo",
     "KeyChange",
     "Limit",
@@ -35,6 +38,7 @@ __all__ = [
     "Message",
     "Min",
     "MoonClient",
+    "Pipeline",
     "QueryResult",
     "QueueInfo",
     "RetentionRule",

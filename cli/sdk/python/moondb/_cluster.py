@@ -157,6 +157,7 @@ class Router:
         self._pools: dict[Address, Any] = {}
         self._avoided: dict[Address, tuple[float, float]] = {}  # Until when, and for how long.
         self._specs: dict[str, _Spec] = {}
+        self.schemas: dict[str, tuple[float, Any]] = {}  # What searches have learned about indexes, and until when it holds.
 
     def for_pool(self, pool: Any) -> "Router":
         return Router(pool, follows=self._follows, seeds=self._seeds[1:], timeout=self.timeout, guide=self._guide or self)

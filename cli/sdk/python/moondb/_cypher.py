@@ -1,11 +1,12 @@
 """Writes Cypher parameters, and reads compact replies: each value comes with its type, and names come as numbers."""
 
+import datetime
 import math
 import numbers
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from ._operation import Steps
+from ._operation import Lookup, Steps
 from ._search import decode, option
 from .types import GraphEdge, GraphNode, GraphPath, QueryResult
 
@@ -24,9 +25,24 @@ def identifier(name: str) -> str:
     return name if name.isascii() and name.isidentifier() else "`" + name.replace("`", "``") + "`"
 
 
+def _temporal(value: datetime.date | datetime.time | datetime.timedelta) -> str:
+    if isinstance(value, datetime.timedelta):
+        length, sign = abs(value), "-" if value < datetime.timedelta() else ""
+        return f'duration("P{sign}{length.days}DT{sign}{length.seconds}.{length.microseconds:06}S")'
+    if not isinstance(value, datetime.datetime | datetime.time):
+        return f'date("{value.isoformat()}")'
+    function = "datetime" if isinstance(value, datetime.datetime) else "time"
+    if value.utcoffset() is None:
+        return f'local{function}("{value.isoformat()}")'
+    zone = getattr(value.tzinfo, "key", None) if function == "datetime" else None
+    return f"{function}({literal(value.isoformat() + (f'[{zone}]' if zone else ''))})"
+
+
 def literal(value: Any) -> str:
     if value is None:
         return "null"
+    if isinstance(value, datetime.date | datetime.time | datetime.timedelta):
+        return _temporal(value)
     if isinstance(value, str):
         return '"' + value.replace("\\", "\\\\").replace('"', '\\"') + '"'
     if isinstance(value, numbers.Integral):
@@ -37,7 +53,7 @@ def literal(value: Any) -> str:
         return "{" + ", ".join(f"{identifier(name)}: {literal(item)}" for name, item in value.items()) + "}"
     if isinstance(value, Iterable) and not isinstance(value, bytes):
         return "[" + ", ".join(map(literal, value)) + "]"
-    raise ValueError(f"{value!r:.60} cannot be a Cypher parameter: use None, bool, a finite number, str, list or dict")
+    raise ValueError(f"{value!r:.60} cannot be a Cypher parameter: use None, bool, a finite number, str, a date or time, list or dict")
 
 
 def with_params(query: str, params: Params) -> str:
@@ -56,7 +72,7 @@ class _Reader:
 
     def _name(self, procedure: str, number: int) -> Steps[str]:
         if procedure not in self._names:
-            reply = yield ["GRAPH.RO_QUERY", self._graph, f"CALL db.{procedure}()", *self._past]
+            reply = yield Lookup(["GRAPH.RO_QUERY", self._graph, f"CALL db.{procedure}()", *self._past])
             self._names[procedure] = [decode(row[0]) for row in reply[1]]
         return self._names[procedure][number]
 

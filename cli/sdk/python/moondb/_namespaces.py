@@ -1,4 +1,4 @@
-"""The namespaces that clients and transactions share."""
+"""The namespaces that clients, pipelines and transactions share."""
 
 import functools
 from typing import Any, Generic, cast

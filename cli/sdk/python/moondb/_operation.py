@@ -1,7 +1,7 @@
 """One implementation for the blocking and the asyncio client.
 
 An operation is a generator: it yields a command, is sent the reply, and returns its result. A runner does the I/O. An operation
-may also yield a function of the router, and is then sent its result.
+may also yield a function of the router, and is then sent its result. An error reply is raised inside the operation.
 """
 
 import functools
@@ -11,6 +11,7 @@ from collections.abc import Callable, Coroutine, Generator, Iterator
 from types import MethodType
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast, overload
 
+from redis import ResponseError
 from redis.client import NEVER_DECODE
 
 from ._cluster import Flow, Router, run_async, run_blocking
@@ -20,9 +21,18 @@ T = TypeVar("T")
 Steps = Generator[list[Any] | Callable[[Router], Flow[Any]], Any, T]
 
 # Replies hold vectors, which decode_responses=True would fail on.
-_RAW = {NEVER_DECODE: True}
+RAW = {NEVER_DECODE: True}
 
 _BLOCK_STEP_MS = 500
+
+
+class Lookup(list[Any]):
+    """A command that only helps to read an earlier reply. It is the one kind that may follow after a pipeline has run."""
+
+
+def several_commands(_: Router) -> Flow[None]:
+    """An operation yields this first if its later commands depend on its earlier replies. A pipeline refuses it."""
+    yield from ()
 
 
 def block_steps(block_ms: int | None) -> Iterator[list[Any]]:
@@ -43,12 +53,18 @@ class _Runner:
     def __init__(self, execute: Callable[..., Any], router: Router) -> None:
         self._execute, self.router = execute, router
 
-    def flow(self, steps: Steps[T]) -> Flow[T]:
-        reply = None
+    def flow(self, steps: Steps[T], reply: Any = None) -> Flow[T]:
+        """`reply` answers the command that a pipeline has already taken from `steps`."""
         try:
+            step = steps.send(reply)
             while True:
-                step = steps.send(reply)
-                reply = (yield self._execute(*step, **_RAW)) if isinstance(step, list) else (yield from step(self.router))
+                assert reply is None or isinstance(step, Lookup) or not isinstance(step, list), "it would run outside of the pipeline"
+                try:
+                    answer = (yield self._execute(*step, **RAW)) if isinstance(step, list) else (yield from step(self.router))
+                except ResponseError as error:
+                    step = steps.throw(error)
+                else:
+                    step = steps.send(answer)
         except StopIteration as end:
             return cast(T, end.value)
 
@@ -63,7 +79,14 @@ class Async(_Runner):
         return await run_async(self.flow(steps))
 
 
-Runner = TypeVar("Runner", bound=Blocking | Async)
+class Queued:
+    """The runner of a pipeline, whose execute() gives the results."""
+
+    def __init__(self, run: Callable[[Steps[Any]], Any], router: Router) -> None:
+        self.run, self.router = run, router
+
+
+Runner = TypeVar("Runner", bound=Blocking | Async | Queued)
 
 
 class Namespace(Generic[Runner]):
@@ -85,5 +108,7 @@ class operation(Generic[P, T]):
     def __get__(self, namespace: Namespace[Blocking], owner: type) -> Callable[P, T]: ...
     @overload
     def __get__(self, namespace: Namespace[Async], owner: type) -> Callable[P, Coroutine[Any, Any, T]]: ...
+    @overload
+    def __get__(self, namespace: Namespace[Queued], owner: type) -> Callable[P, Any]: ...
     def __get__(self, namespace: Any, owner: type) -> Any:
         return self._method if namespace is None else MethodType(self._method, namespace)

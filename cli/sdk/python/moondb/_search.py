@@ -7,7 +7,6 @@ from typing import Any, cast
 
 from ._operation import T
 from .encoding import escape
-from .types import SearchResult
 
 # {"title": "TEXT WEIGHT 2"}, [("title", "TEXT WEIGHT 2")], or the words of FT.CREATE: ["title", "TEXT", "WEIGHT", 2]
 Schema = Mapping[str, str] | Sequence[Sequence[str | float] | str | float]
@@ -29,6 +28,10 @@ def counted(word: str, items: Sequence[Any]) -> list[Any]:
 
 def returning(fields: Sequence[str] | None, *always: str) -> list[Any]:
     return [] if fields is None else counted("RETURN", [*names(fields), *always])
+
+
+def sorting(field: str | None, descending: bool) -> list[Any]:
+    return [] if field is None else ["SORTBY", field, "DESC" if descending else "ASC"]
 
 
 def _field_words(name: Any, *rest: Any) -> list[Any]:
@@ -62,6 +65,10 @@ def knn_query(k: int, field: str, filter_expr: str | None = None) -> str:
     return f"{among}=>[KNN {k:d} @{escape(field)} $vector]"
 
 
+def knn_command(index: str, blob: bytes, k: int, field: str, filter_expr: str | None, return_fields: Sequence[str] | None) -> list[Any]:
+    return ["FT.SEARCH", index, knn_query(k, field, filter_expr), *returning(return_fields, "__vec_score"), "PARAMS", 2, "vector", blob]
+
+
 def decode(value: Any) -> Any:
     """Bytes become str if they are UTF-8, also inside lists and maps."""
     if isinstance(value, list):
@@ -84,33 +91,3 @@ def as_dataclass(kind: type[T], reply: Any) -> T:
     """Of a map whose names are those of the fields. Names that a newer server adds are ignored."""
     values = {name.replace("-", "_"): value for name, value in as_map(reply).items()}
     return kind(**{field.name: values.get(field.name) for field in dataclasses.fields(cast(Any, kind))})
-
-
-def documents(reply: Any, *, scores: bool = False, content: bool = True) -> list[tuple[str, float, dict[str, Any]]]:
-    """Key, score and fields of each hit. A key that expired during the search is left out."""
-    if isinstance(reply, dict):
-        rows = [(row[b"id"], row.get(b"score", 0), row.get(b"extra_attributes", {})) for row in reply[b"results"]]
-    else:
-        items = iter(reply[1:])
-        rows = [(key, next(items) if scores else 0, next(items) if content else []) for key in items]
-    return [(decode(key), float(score), as_map(fields)) for key, score, fields in rows if fields is not None]
-
-
-def nearest(reply: Any, field: str, return_fields: Sequence[str] | None = None) -> list[SearchResult]:
-    """The hits of a vector search. The vector is among the fields only if it was asked for, and is always bytes."""
-    results = []
-    for key, _, fields in documents(reply):
-        score = float(fields.pop("__final_score", fields.pop("__vec_score", "nan")))
-        hops, hit = fields.pop("__hop_depth", None), fields.pop("cache_hit", None)
-        fields.pop(f"__{field}_score", None)
-        if return_fields is None:
-            fields.pop(field, None)
-        elif isinstance(fields.get(field), str):
-            fields[field] = fields[field].encode()
-        results.append(SearchResult(key, score, fields, None if hops is None else int(hops), None if hit is None else hit == "true"))
-    return results
-
-
-def knn_command(index: str, blob: bytes, k: int, field: str, filter_expr: str | None, return_fields: Sequence[str] | None) -> list[Any]:
-    query = knn_query(k, field, filter_expr)
-    return ["FT.SEARCH", index, query, *returning(return_fields, "__vec_score"), "LIMIT", 0, k, "PARAMS", 2, "vector", blob]

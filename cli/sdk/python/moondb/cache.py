@@ -3,8 +3,9 @@
 import re
 from collections.abc import Callable
 
-from ._operation import Namespace, Runner, Steps, operation
-from ._search import decode, knn_query, nearest
+from ._hits import nearest
+from ._operation import Namespace, Runner, Steps, operation, several_commands
+from ._search import decode, knn_query
 from .encoding import Vector, encode_vector
 from .types import CacheSearchResult
 
@@ -18,6 +19,7 @@ if ARGV[1] ~= '0' then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end"""
 def _scan(prefix: str, count: int, visit: Callable[[list[bytes]], Steps[None]]) -> Steps[None]:
     pattern = re.sub(r"[*?\[\]\\]", r"\\\g<0>", prefix) + "*"
     cursor = 0
+    yield several_commands
     while True:
         cursor, keys = yield ["SCAN", cursor, "MATCH", pattern, "COUNT", count]
         if keys:
@@ -34,14 +36,18 @@ def cache_search(
     *,
     threshold: float = 0.05,
     fallback_k: int = 10,
+    k: int | None = None,
     field_name: str = "vec",
 ) -> Steps[CacheSearchResult]:
     """The nearest entry under `cache_prefix` if it is near enough, else the `fallback_k` nearest documents.
 
     `threshold` is a distance: 0 takes only exact matches, and with COSINE 0.05 means a similarity of 0.95.
+    `k` is another name for `fallback_k`.
     """
+    fallback_k = fallback_k if k is None else k
     options = ["PARAMS", 2, "vector", encode_vector(vector), "THRESHOLD", threshold, "FALLBACK", "KNN", fallback_k]
-    results = nearest((yield ["FT.CACHESEARCH", index, cache_prefix, knn_query(fallback_k, field_name), *options]), field_name)
+    reply = yield ["FT.CACHESEARCH", index, cache_prefix, knn_query(fallback_k, field_name), *options]
+    results = yield from nearest(index, reply, field_name)
     return CacheSearchResult(results, any(result.cache_hit for result in results))
 
 

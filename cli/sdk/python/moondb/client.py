@@ -11,6 +11,7 @@ from redis.exceptions import MovedError
 from ._cluster import Flow, RoutedPool, Router, ask, parse_address, pool_like, run_async, run_blocking, sets_connection_state
 from ._namespaces import Namespaces
 from ._operation import Async, Blocking
+from .pipeline import AsyncPipeline, Pipeline
 from .txn import AsyncTxnCommands, TxnCommands
 
 _FAILOVER_TIMEOUT = 15.0
@@ -96,9 +97,9 @@ class MoonClient(Namespaces[Blocking], redis.Redis):
     def execute_command(self, *args: Any, **options: Any) -> Any:
         return run_blocking(_execute(self, super().execute_command, args, options))
 
-    def pipeline(self, transaction: bool = True, shard_hint: Any = None) -> redis.client.Pipeline:
+    def pipeline(self, transaction: bool = True, shard_hint: Any = None) -> Pipeline:
         """In a cluster the keys of a transaction must share a slot. Pass transaction=False for a batch over any keys."""
-        return cast(redis.client.Pipeline, _route_pipeline(self._router, super().pipeline(transaction, shard_hint)))
+        return cast(Pipeline, _route_pipeline(self._router, Pipeline(self, transaction, shard_hint)))
 
     def pubsub(self, **kwargs: Any) -> redis.client.PubSub:
         return cast(redis.client.PubSub, _route_subscriber(self._router, super().pubsub(**kwargs)))
@@ -149,9 +150,9 @@ class AsyncMoonClient(Namespaces[Async], redis.asyncio.Redis):  # type: ignore[m
     async def execute_command(self, *args: Any, **options: Any) -> Any:
         return await run_async(_execute(self, super().execute_command, args, options))
 
-    def pipeline(self, transaction: bool = True, shard_hint: str | None = None) -> redis.asyncio.client.Pipeline:
+    def pipeline(self, transaction: bool = True, shard_hint: str | None = None) -> AsyncPipeline:
         """In a cluster the keys of a transaction must share a slot. Pass transaction=False for a batch over any keys."""
-        return cast(redis.asyncio.client.Pipeline, _route_pipeline(self._router, super().pipeline(transaction, shard_hint)))
+        return cast(AsyncPipeline, _route_pipeline(self._router, AsyncPipeline(self, transaction, shard_hint)))
 
     def pubsub(self, **kwargs: Any) -> redis.asyncio.client.PubSub:
         return cast(redis.asyncio.client.PubSub, _route_subscriber(self._router, super().pubsub(**kwargs)))

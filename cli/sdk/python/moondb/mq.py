@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ._operation import Namespace, Runner, Steps, block_steps, operation
+from ._operation import Namespace, Runner, Steps, block_steps, operation, several_commands
 from ._search import as_dataclass, as_map, counted, decode, option
 
 Fields = Mapping[str, str | bytes | float]
@@ -86,6 +86,8 @@ class QueueCommands(Namespace[Runner]):
     @operation
     def pop(self, queue: str, count: int = 1, *, block_ms: int | None = None, lease_ms: int | None = None) -> Steps[list[Message]]:
         """Leases up to `count` messages. Waits up to `block_ms` for the first; 0 waits for ever."""
+        if block_ms is not None:
+            yield several_commands
         for block in block_steps(block_ms):
             if reply := (yield ["MQ", "POP", queue, "COUNT", count, *block, *option("LEASE", lease_ms), "WITHRECEIPTS"]):
                 return _messages(reply)

@@ -3,10 +3,11 @@
 import time
 from collections.abc import Sequence
 
-from ._operation import Namespace, Runner, Steps, operation
-from ._search import decode, knn_command, nearest, option
+from ._hits import nearest
+from ._operation import Namespace, Runner, Steps, operation, several_commands
+from ._search import decode, knn_command, option
 from .encoding import Vector, encode_vector
-from .types import SearchResult
+from .types import Hits, SearchResult
 
 
 def _history(session_key: str) -> Steps[list[str]]:
@@ -15,27 +16,28 @@ def _history(session_key: str) -> Steps[list[str]]:
 
 def search_unseen(
     index: str,
-    session_key: str | None,
+    session_key: str,
     blob: bytes,
     k: int,
     field: str,
     filter_expr: str | None,
     return_fields: Sequence[str] | None,
     as_of: int | None = None,
-) -> Steps[list[SearchResult]]:
-    """Without a session this is a plain KNN search."""
-    seen = set() if session_key is None else set((yield from _history(session_key)))
-    reply = yield [*knn_command(index, blob, k + len(seen), field, filter_expr, return_fields), *option("AS_OF", as_of)]
-    results = [result for result in nearest(reply, field, return_fields) if result.key not in seen][:k]
-    if results and session_key is not None:
+) -> Steps[Hits[SearchResult]]:
+    yield several_commands
+    seen = set((yield from _history(session_key)))
+    count = k + len(seen)
+    reply = yield [*knn_command(index, blob, count, field, filter_expr, return_fields), "LIMIT", 0, count, *option("AS_OF", as_of)]
+    results = [result for result in (yield from nearest(index, reply, field, return_fields)) if result.key not in seen][:k]
+    if results:
         now = time.time()
         yield ["ZADD", session_key, *(word for result in results for word in (now, result.key))]
-    return results
+    return Hits(results, len(results))
 
 
 class SessionCommands(Namespace[Runner]):
     @operation
-    def search(self, index: str, session_key: str, vector: Vector, k: int = 10, *, field_name: str = "vec") -> Steps[list[SearchResult]]:
+    def search(self, index: str, session_key: str, vector: Vector, k: int = 10, *, field_name: str = "vec") -> Steps[Hits[SearchResult]]:
         """The k nearest documents that the session has not seen. Searches that run at the same time may overlap."""
         return search_unseen(index, session_key, encode_vector(vector), k, field_name, None, None)
 

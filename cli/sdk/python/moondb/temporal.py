@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from ._operation import Namespace, Runner, Steps, operation
+from ._operation import Namespace, Runner, Steps, operation, several_commands
 from ._search import as_dataclass, as_map, decode, option
 
 
@@ -65,6 +65,7 @@ class TemporalCommands(Namespace[Runner]):
     @operation
     def restore(self, key: str, as_of: int) -> Steps[bool]:
         """Writes the value of that time back, without expiry. If the key was absent then, changes nothing and returns False."""
+        yield several_commands
         payload = yield ["TEMPORAL.GET", key, "AS_OF", as_of, "DUMP"]
         if payload is not None:
             yield ["RESTORE", key, 0, payload, "REPLACE"]

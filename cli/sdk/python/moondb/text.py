@@ -3,13 +3,23 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from ._hits import contents, documents, forget_schemas
 from ._operation import Namespace, Runner, Steps, operation
-from ._search import Schema, as_map, counted, create_command, documents, names, option, returning
+from ._search import Schema, as_map, counted, create_command, names, option, returning, sorting
 from .aggregation import Limit, SortBy, Step
 from .encoding import Vector, encode_sparse, encode_vector
-from .types import TextSearchHit
+from .types import Hits, TextSearchHit
 
 _ROWS_MAX = 1_000_000  # the most that LIMIT takes
+
+
+def _hits(
+    index: str, found: Hits[tuple[str, float, dict[str, Any]]], return_fields: Sequence[str] | None, *searched: str
+) -> Steps[Hits[TextSearchHit]]:
+    rows = [fields for _, _, fields in found]
+    if return_fields is None:
+        rows = yield from contents(index, rows, *searched)
+    return Hits((TextSearchHit(key, score, row) for (key, score, _), row in zip(found, rows, strict=True)), found.total)
 
 
 class TextCommands(Namespace[Runner]):
@@ -26,6 +36,7 @@ class TextCommands(Namespace[Runner]):
     ) -> Steps[None]:
         """`schema` is like {"title": "TEXT WEIGHT 2", "price": "NUMERIC SORTABLE"}. `retain_ms` keeps history for `as_of`."""
         yield create_command(name, prefix, schema, on, language, retain_ms)
+        yield from forget_schemas()
 
     @operation
     def drop_text_index(self, name: str, delete_docs: bool = False) -> Steps[None]:
@@ -45,13 +56,15 @@ class TextCommands(Namespace[Runner]):
         highlight_fields: Sequence[str] = (),
         lang: str | None = None,
         as_of: int | None = None,
-    ) -> Steps[list[TextSearchHit]]:
-        """The best matches by BM25. `query` is in the query language; any_word() makes one of free text."""
+        sort_by: str | None = None,
+        descending: bool = False,
+    ) -> Steps[Hits[TextSearchHit]]:
+        """The matches, by BM25 or in the order of the field `sort_by`. any_word() makes a `query` of free text."""
         command = ["FT.SEARCH", index, query, "WITHSCORES", *returning(return_fields), *option("LANGUAGE", lang), "LIMIT", offset, limit]
         if highlight or highlight_fields:
             command += ["HIGHLIGHT", *(counted("FIELDS", highlight_fields) if highlight_fields else [])]
-        reply = yield [*command, *option("AS_OF", as_of)]
-        return [TextSearchHit(*row) for row in documents(reply, scores=True, content=return_fields is None or bool(return_fields))]
+        reply = yield [*command, *sorting(sort_by, descending), *option("AS_OF", as_of)]
+        return (yield from _hits(index, documents(reply, scores=True, content=return_fields is None or bool(return_fields)), return_fields))
 
     @operation
     def aggregate(
@@ -83,8 +96,14 @@ class TextCommands(Namespace[Runner]):
         k_per_stream: int = 60,
         limit: int = 10,
         return_fields: Sequence[str] | None = None,
-    ) -> Steps[list[TextSearchHit]]:
-        """Words, a vector and optionally a sparse one in one ranking: by reciprocal rank, or by scores with a weight for each."""
+        offset: int = 0,
+        sort_by: str | None = None,
+        descending: bool = False,
+    ) -> Steps[Hits[TextSearchHit]]:
+        """Words, a vector and optionally a sparse one in one ranking: by reciprocal rank, or by scores with a weight for each.
+
+        The ranking has the first `k_per_stream` of each kind. `total` counts it, `sort_by` orders it, and pages end with it.
+        """
         window = max(k_per_stream, limit)
         by_text = ["SEARCH", f"({query}) ({filter_expr})" if filter_expr else query]
         by_vector = ["VSIM", f"@{vector_field}", "$vector", "KNN", 2, "K", window, *option("FILTER", filter_expr or None)]
@@ -97,11 +116,8 @@ class TextCommands(Namespace[Runner]):
         load = counted("LOAD", [f"@{field}" for field in ("__key", "__score", *names(return_fields or ()))])
         if return_fields is None:
             load += ["LOAD", "*"]
-        reply = yield ["FT.HYBRID", index, *by_text, *by_vector, "COMBINE", *fusion, *load, "LIMIT", 0, limit, *counted("PARAMS", params)]
-        hits = []
-        for row in map(as_map, as_map(reply)["results"]):
-            if return_fields is None:
-                row.pop(vector_field, None)
-                row.pop(sparse_field, None)
-            hits.append(TextSearchHit(row.pop("__key"), float(row.pop("__score")), row))
-        return hits
+        order = [] if sort_by is None else counted("SORTBY", [f"@{sort_by}", "DESC" if descending else "ASC", "@__key", "ASC"])
+        page = [*load, *order, "LIMIT", offset, limit]
+        reply = as_map((yield ["FT.HYBRID", index, *by_text, *by_vector, "COMBINE", *fusion, *page, *counted("PARAMS", params)]))
+        found = Hits(((row.pop("__key"), float(row.pop("__score")), row) for row in map(as_map, reply["results"])), reply["total_results"])
+        return (yield from _hits(index, found, return_fields, vector_field, sparse_field))

@@ -1,12 +1,36 @@
 """What the namespaces return."""
 
+import json
+from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
+
+Hit = TypeVar("Hit")
+
+
+class Hits(list[Hit]):
+    """One page of a search. `total` counts the hits of all pages."""
+
+    def __init__(self, page: Iterable[Hit] = (), total: int = 0) -> None:
+        super().__init__(page)
+        self.total = total
+
+
+class JsonFields(dict[str, Any]):
+    """The members of a JSON document. The name "$" gives the whole as text."""
+
+    def __missing__(self, name: str) -> str:
+        if name != "$":
+            raise KeyError(name)
+        return json.dumps(self, separators=(",", ":"), ensure_ascii=False)
+
+    def get(self, name: str, default: Any = None) -> Any:
+        return self[name] if name == "$" else super().get(name, default)
 
 
 @dataclass(frozen=True)
 class SearchResult:
-    """`score` is a distance: lower is nearer. A field is a str if it is UTF-8, else bytes."""
+    """`score` is a distance: lower is nearer. A field of a hash is a str if it is UTF-8, else bytes. JSON is parsed."""
 
     key: str
     score: float

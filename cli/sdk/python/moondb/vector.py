@@ -5,15 +5,17 @@ import math
 from collections.abc import Sequence
 
 from . import _cypher, _search
-from ._operation import Namespace, Runner, Steps, operation
+from ._hits import forget_schemas, nearest
+from ._operation import Namespace, Runner, Steps, operation, several_commands
 from ._search import Schema, as_map, decode, option
 from .cache import cache_search
 from .encoding import Vector, encode_vector
 from .session import search_unseen
-from .types import IndexInfo, SearchResult
+from .types import Hits, IndexInfo, SearchResult
 
 
 def _expand(graph: str, keys: Sequence[str], depth: int) -> Steps[list[SearchResult]]:
+    yield several_commands
     query = "MATCH (a)--(b) WHERE id(a) IN $ids RETURN DISTINCT id(b), b._key"
     start = yield from _cypher.run("GRAPH.RO_QUERY", graph, "MATCH (a) WHERE a._key IN $keys RETURN id(a)", {"keys": _search.names(keys)})
     frontier = [node for (node,) in start.rows]
@@ -60,6 +62,7 @@ class VectorCommands(Namespace[Runner]):
         command = _search.create_command(name, prefix, extra_schema, on, retain_ms=retain_ms)
         path = [f"$[{json.dumps(field_name)}]", "AS"] if on.upper() == "JSON" else []
         yield [*command, *path, field_name, "VECTOR", *_search.counted(algorithm, options)]
+        yield from forget_schemas()
 
     @operation
     def drop_index(self, name: str, delete_docs: bool = False) -> Steps[None]:
@@ -100,13 +103,29 @@ class VectorCommands(Namespace[Runner]):
         expand_graph: str | None = None,
         expand_depth: int = 2,
         as_of: int | None = None,
-    ) -> Steps[list[SearchResult]]:
-        """The k nearest documents among those that match `filter_expr`, nearest first.
+        sort_by: str | None = None,
+        descending: bool = False,
+        offset: int = 0,
+        limit: int | None = None,
+    ) -> Steps[Hits[SearchResult]]:
+        """The k nearest documents among those that match `filter_expr`, nearest first or in the order of the field `sort_by`.
 
+        `offset` and `limit` choose a page of these k.
         `session_key` leaves out what that session has seen. `expand_graph` appends what expand() finds from the hits.
         For a field that is not FLOAT32, pass encode_vector(vector, dtype). `as_of` needs an index with `retain_ms`.
         """
-        results = yield from search_unseen(index, session_key, encode_vector(vector), k, field_name, filter_expr, return_fields, as_of)
+        if offset >= max(k, 1):
+            raise ValueError(f"offset {offset} lies beyond the {k} nearest: raise k, and pass the size of a page as limit")
+        if expand_graph is not None:
+            yield several_commands
+        if session_key is None:
+            command = _search.knn_command(index, encode_vector(vector), k, field_name, filter_expr, return_fields)
+            page = [*_search.sorting(sort_by, descending), "LIMIT", offset, k if limit is None else limit]
+            results = yield from nearest(index, (yield [*command, *page, *option("AS_OF", as_of)]), field_name, return_fields)
+        elif sort_by is not None or offset or limit is not None:
+            raise ValueError("a session gives the next k each time: leave out sort_by, offset and limit")
+        else:
+            results = yield from search_unseen(index, session_key, encode_vector(vector), k, field_name, filter_expr, return_fields, as_of)
         if expand_graph is not None:
             results += yield from _expand(expand_graph, [result.key for result in results], expand_depth)
         return results
@@ -114,11 +133,11 @@ class VectorCommands(Namespace[Runner]):
     @operation
     def recommend(
         self, index: str, positive: Sequence[str], negative: Sequence[str] = (), k: int = 10, *, field_name: str = "vec"
-    ) -> Steps[list[SearchResult]]:
+    ) -> Steps[Hits[SearchResult]]:
         """Documents like those with the keys `positive` and unlike `negative`, without these examples."""
         unlike = ["NEGATIVE", *_search.names(negative)] if negative else []
         reply = yield ["FT.RECOMMEND", index, "POSITIVE", *_search.names(positive), *unlike, "K", k, "FIELD", field_name]
-        return _search.nearest(reply, field_name)
+        return (yield from nearest(index, reply, field_name))
 
     @operation
     def navigate(
@@ -131,11 +150,11 @@ class VectorCommands(Namespace[Runner]):
         hop_penalty: float = 0.1,
         links: str | None = None,
         field_name: str = "vec",
-    ) -> Steps[list[SearchResult]]:
+    ) -> Steps[Hits[SearchResult]]:
         """Ranks the nearest documents together with those they link to. `links` is a TAG field that holds keys."""
         walk = ["HOPS", hops, "HOP_PENALTY", hop_penalty, *option("LINKS", links)]
         reply = yield ["FT.NAVIGATE", index, _search.knn_query(k, field_name), *walk, "PARAMS", 2, "vector", encode_vector(vector)]
-        return _search.nearest(reply, field_name)
+        return (yield from nearest(index, reply, field_name))
 
     @operation
     def expand(self, keys: Sequence[str], depth: int = 2, *, graph_name: str) -> Steps[list[SearchResult]]:

@@ -5,6 +5,7 @@ use redis::aio::{ConnectionLike, ConnectionManager, ConnectionManagerConfig};
 use redis::{Cmd, ConnectionInfo, ErrorKind, FromRedisValue, InfoDict, IntoConnectionInfo, Pipeline, RedisFuture, Value, cmd};
 
 use crate::encoding::millis;
+use crate::pipeline::{Queue, enqueue};
 use crate::router::{Router, Use, address_of};
 use crate::txn::Pinned;
 use crate::vector::DEFAULT_FIELD;
@@ -12,6 +13,8 @@ use crate::{
     CacheCommands, CdcCommands, Error, Fields, GraphCommands, JsonCommands, QueueCommands, Result, SessionCommands,
     TemporalCommands, TextCommands, TxnCommands, VectorCommands, WorkspaceCommands,
 };
+
+const NOT_IN_PIPELINE: &str = "a pipeline cannot block or hold a transaction: use the client outside of it";
 
 /// Which connection a command takes.
 #[derive(Clone)]
@@ -21,6 +24,7 @@ pub(crate) enum Route {
     /// The router's choice, in a cluster or a workspace.
     Routed,
     Transaction(Weak<Pinned>),
+    Pipeline(Queue),
 }
 
 pub(crate) fn transaction_ended() -> Error {
@@ -111,10 +115,10 @@ impl MoonClient {
     /// The connection of the `redis` crate. In a cluster it leads to the first node only, and follows no redirect.
     ///
     /// # Panics
-    /// In a transaction or workspace, which that connection would bypass.
+    /// In a transaction, pipeline or workspace, which that connection would bypass.
     pub fn inner_mut(&mut self) -> &mut ConnectionManager {
-        let is_plain = !matches!(self.route, Route::Transaction(_)) && !self.router.is_bound();
-        assert!(is_plain, "in a transaction or workspace, use the MoonClient itself");
+        let is_plain = matches!(self.route, Route::Single | Route::Routed) && !self.router.is_bound();
+        assert!(is_plain, "in a transaction, pipeline or workspace, use the MoonClient itself");
         &mut self.connection
     }
 
@@ -184,10 +188,12 @@ impl MoonClient {
     }
 
     pub(crate) fn check_outside_transaction(&self) -> Result<()> {
-        if let Route::Transaction(_) = self.route {
-            return Err((ErrorKind::Client, "a transaction cannot block or begin another: use the client outside of it").into());
-        }
-        Ok(())
+        let reason = match self.route {
+            Route::Transaction(_) => "a transaction cannot block or begin another: use the client outside of it",
+            Route::Pipeline(_) => NOT_IN_PIPELINE,
+            Route::Single | Route::Routed => return Ok(()),
+        };
+        Err((ErrorKind::Client, reason).into())
     }
 
     /// Appends BLOCK, and waits where no other command is held up.
@@ -203,6 +209,7 @@ impl ConnectionLike for MoonClient {
         match &self.route {
             Route::Single => self.connection.req_packed_command(command),
             Route::Routed => Box::pin(self.router.execute(command, None)),
+            Route::Pipeline(queue) => Box::pin(async move { Ok(enqueue(queue, [command].into_iter()).await?.remove(0)) }),
             Route::Transaction(pinned) => {
                 Box::pin(async move { pinned.upgrade().ok_or_else(transaction_ended)?.lock().await.execute(command).await })
             }
@@ -213,6 +220,8 @@ impl ConnectionLike for MoonClient {
         match &self.route {
             Route::Single => self.connection.req_packed_commands(pipeline, offset, count),
             Route::Routed => Box::pin(self.router.execute_all(pipeline, offset, count)),
+            Route::Pipeline(queue) if !pipeline.is_transaction() => Box::pin(enqueue(queue, pipeline.cmd_iter())),
+            Route::Pipeline(_) => Box::pin(async { Err((ErrorKind::Client, NOT_IN_PIPELINE).into()) }),
             Route::Transaction(pinned) => Box::pin(async move {
                 pinned.upgrade().ok_or_else(transaction_ended)?.lock().await.execute_all(pipeline, offset, count).await
             }),

@@ -1,6 +1,7 @@
 //! Writes Cypher parameters, and reads compact replies: each value comes with its type, and names come as numbers.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use redis::{ErrorKind, Value};
 
@@ -64,6 +65,56 @@ macro_rules! convert {
 }
 convert!(bool => Bool, i32 => Int, i64 => Int, f64 => Float, &str => String, String => String, Vec<GraphValue> => List);
 
+/// A new variant of [`GraphValue`] would break programs that match on it. So a date or a time is a map with one entry, whose name
+/// is this mark and one of these functions of Cypher.
+const TEMPORAL_MARK: char = '\0';
+const TEMPORAL_FUNCTIONS: [&str; 6] = ["date", "datetime", "localdatetime", "time", "localtime", "duration"];
+
+macro_rules! temporal {
+    ($($function:ident $example:literal),*) => {$(
+        #[doc = concat!("A parameter from ISO 8601 text, such as `", $example, "`.")]
+        pub fn $function(iso: impl ToString) -> Self {
+            Self::temporal(stringify!($function), Self::String(iso.to_string()))
+        }
+    )*};
+}
+
+impl GraphValue {
+    temporal!(date "2025-03-29", datetime "2025-03-29T12:00+01:00", localdatetime "2025-03-29T12:00");
+    temporal!(time "12:00+01:00", localtime "12:00", duration "P1DT2H");
+
+    fn temporal(function: &str, argument: Self) -> Self {
+        Self::Map([(format!("{TEMPORAL_MARK}{function}"), argument)].into())
+    }
+
+    fn as_temporal(&self) -> Option<(&str, &Self)> {
+        let Self::Map(map) = self else { return None };
+        let (name, argument) = map.first_key_value().filter(|_| map.len() == 1)?;
+        Some((name.strip_prefix(TEMPORAL_MARK).filter(|function| TEMPORAL_FUNCTIONS.contains(function))?, argument))
+    }
+}
+
+impl From<Duration> for GraphValue {
+    fn from(length: Duration) -> Self {
+        Self::duration(format!("PT{}.{:09}S", length.as_secs(), length.subsec_nanos()))
+    }
+}
+
+/// A datetime in UTC.
+impl From<SystemTime> for GraphValue {
+    fn from(time: SystemTime) -> Self {
+        const SECOND: i128 = 1_000_000_000;
+        let nanos = time
+            .duration_since(UNIX_EPOCH)
+            .map_or_else(|early| -early.duration().as_nanos().cast_signed(), |late| late.as_nanos().cast_signed());
+        let part = |name: &str, value: i128| (name.into(), Self::Int(value as i64));
+        Self::temporal(
+            "datetime",
+            Self::Map([part("epochSeconds", nanos.div_euclid(SECOND)), part("nanosecond", nanos.rem_euclid(SECOND))].into()),
+        )
+    }
+}
+
 pub(crate) fn identifier(name: &str) -> String {
     let is_plain = name.starts_with(|c: char| !c.is_ascii_digit()) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if is_plain { name.into() } else { format!("`{}`", name.replace('`', "``")) }
@@ -74,6 +125,9 @@ fn join(parts: impl Iterator<Item = Result<String>>, separator: &str) -> Result<
 }
 
 fn literal(value: &GraphValue) -> Result<String> {
+    if let Some((function, argument)) = value.as_temporal() {
+        return Ok(format!("{function}({})", literal(argument)?));
+    }
     Ok(match value {
         GraphValue::Null => "null".into(),
         GraphValue::Bool(value) => value.to_string(),

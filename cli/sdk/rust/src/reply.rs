@@ -56,6 +56,14 @@ pub(crate) fn results(reply: &Value) -> Result<Vec<Fields>> {
     items(Fields::of(reply)?.value("results")?).iter().map(Fields::of).collect()
 }
 
+/// The hits of all pages.
+pub(crate) fn total(reply: &Value) -> Result<u64> {
+    match items(reply) {
+        [Value::Int(total), ..] => Ok(total.unsigned_abs()),
+        _ => Fields::of(reply)?.get("total_results"),
+    }
+}
+
 /// A key that expired during the search is left out.
 pub(crate) fn documents(reply: &Value, with_scores: bool) -> Result<Vec<SearchResult>> {
     let mut hits = Vec::new();

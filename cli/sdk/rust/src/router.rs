@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{AsyncConnectionConfig, Cmd, ConnectionAddr, ConnectionInfo, ErrorKind, Pipeline, Value, cmd};
 
+use crate::hits::Vectors;
 use crate::topology::{Address, SlotMap, Spec, WHOLE_CLUSTER, key_slot, redirect, sets_connection_state, words};
 use crate::{Error, Result};
 
@@ -23,7 +24,7 @@ const QUIET: Duration = Duration::from_millis(50);
 const ONE_CONNECTION: &str = "this command would hold on one of a cluster's connections only: \
     use pipe().atomic(), txn(), in_workspace(), a password in the URL, or follow_cluster: false";
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -90,6 +91,8 @@ pub(crate) struct Router {
     /// One multiplexed connection for each node, and when it last answered.
     shared: Mutex<HashMap<Address, (MultiplexedConnection, Instant)>>,
     idle: Mutex<Vec<Lease>>,
+    /// What searches have learned about indexes, and when.
+    pub(crate) schemas: Mutex<HashMap<String, (Instant, Arc<Vectors>)>>,
 }
 
 pub(crate) fn address_of(info: &ConnectionInfo) -> Address {
@@ -112,15 +115,24 @@ impl Router {
             avoided,
             specs,
         }));
-        let (shared, idle) = Default::default();
-        Self { info, timeout, failover_timeout: failover, clustered, binding: None, guide: None, topology, shared, idle }
+        let (shared, idle, schemas) = Default::default();
+        Self { info, timeout, failover_timeout: failover, clustered, binding: None, guide: None, topology, shared, idle, schemas }
     }
 
     /// A router whose connections all begin with `binding`.
     pub(crate) fn bound(self: &Arc<Self>, binding: Cmd) -> Self {
-        let (shared, idle) = Default::default();
+        let (shared, idle, schemas) = Default::default();
         let guide = Some(self.guide.clone().unwrap_or_else(|| self.clone()));
-        Self { info: self.info.clone(), binding: Some(binding), guide, topology: self.topology.clone(), shared, idle, ..**self }
+        Self {
+            info: self.info.clone(),
+            binding: Some(binding),
+            guide,
+            topology: self.topology.clone(),
+            shared,
+            idle,
+            schemas,
+            ..**self
+        }
     }
 
     pub(crate) fn is_bound(&self) -> bool {

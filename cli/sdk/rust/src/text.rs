@@ -1,10 +1,11 @@
+use std::ops::Range;
 use std::time::Duration;
 
 use redis::{Cmd, Value, cmd};
 
 use crate::encoding::{millis, option};
-use crate::reply::{documents, items, results};
-use crate::{Fields, MoonClient, Result, SearchOptions, SearchResult, encode_sparse, encode_vector};
+use crate::reply::{documents, items, results, total};
+use crate::{Fields, Hits, MoonClient, Result, SearchOptions, SearchResult, SortBy, encode_sparse, encode_vector};
 
 /// Candidates that a hybrid search takes from each side, at least.
 const HYBRID_WINDOW: usize = 60;
@@ -151,7 +152,7 @@ impl TextCommands {
         schema: &[(&str, &str)],
         options: TextIndexOptions<'_>,
     ) -> Result<()> {
-        self.0.run(&create_command(name, prefix, schema, options)).await
+        self.0.create_index(&create_command(name, prefix, schema, options)).await
     }
 
     /// `delete_docs` also deletes the documents, so other indexes over them lose them too.
@@ -171,6 +172,27 @@ impl TextCommands {
 
     /// Like [`search`](Self::search), with highlighting, fewer returned fields or another language.
     pub async fn search_opts(&self, index: &str, query: &str, options: TextSearchOptions<'_>) -> Result<Vec<SearchResult>> {
+        Ok(self.by_words(index, query, options, None).await?.hits)
+    }
+
+    /// Like [`search_opts`](Self::search_opts), with the total, in any order, and without vectors unless they are named.
+    pub async fn search_page(
+        &self,
+        index: &str,
+        query: &str,
+        options: TextSearchOptions<'_>,
+        order: Option<SortBy<'_>>,
+    ) -> Result<Hits> {
+        self.0.page_of(index, self.by_words(index, query, options, order).await?, options.return_fields.is_none()).await
+    }
+
+    async fn by_words(
+        &self,
+        index: &str,
+        query: &str,
+        options: TextSearchOptions<'_>,
+        order: Option<SortBy<'_>>,
+    ) -> Result<Hits> {
         // RETURN 0 would change the shape of the reply, so an empty list asks for a field that no document has.
         let returned = options.return_fields.map(|fields| if fields.is_empty() { &["__none"] } else { fields });
         let marked =
@@ -178,12 +200,14 @@ impl TextCommands {
         let mut command = cmd("FT.SEARCH");
         command.arg((index, query, "WITHSCORES", returned.map(|fields| ("RETURN", fields.len(), fields)), marked)).arg((
             option("LANGUAGE", options.language),
+            option("SORTBY", order.map(SortBy::words)),
             "LIMIT",
             options.offset,
             options.limit,
             option("AS_OF", options.as_of),
         ));
-        documents(&self.0.run(&command).await?, true)
+        let reply = self.0.run(&command).await?;
+        Ok(Hits { total: total(&reply)?, hits: documents(&reply, true)? })
     }
 
     /// Like [`search`](Self::search), among the documents of an earlier time.
@@ -219,7 +243,35 @@ impl TextCommands {
         limit: usize,
         hybrid: HybridOptions<'_>,
     ) -> Result<Vec<SearchResult>> {
-        let (options, window) = (hybrid.search, limit.max(hybrid.k_per_stream));
+        Ok(self.fuse(index, query, vector, hybrid, 0..limit, None).await?.hits)
+    }
+
+    /// A page of the ranking of [`hybrid_search_opts`](Self::hybrid_search_opts), in any order, and without vectors unless they are
+    /// named. The ranking has the first `k_per_stream` of each kind, and pages end with it.
+    pub async fn hybrid_search_page(
+        &self,
+        index: &str,
+        query: &str,
+        vector: &[f32],
+        hybrid: HybridOptions<'_>,
+        page: Range<usize>,
+        order: Option<SortBy<'_>>,
+    ) -> Result<Hits> {
+        self.0
+            .page_of(index, self.fuse(index, query, vector, hybrid, page, order).await?, hybrid.search.return_fields.is_none())
+            .await
+    }
+
+    async fn fuse(
+        &self,
+        index: &str,
+        query: &str,
+        vector: &[f32],
+        hybrid: HybridOptions<'_>,
+        page: Range<usize>,
+        order: Option<SortBy<'_>>,
+    ) -> Result<Hits> {
+        let (options, window) = (hybrid.search, page.len().max(hybrid.k_per_stream));
         let factors: Vec<_> = ["ALPHA", "BETA", "GAMMA"].into_iter().zip(hybrid.weights).collect();
         let fusion = if factors.is_empty() { "RRF" } else { "LINEAR" };
         let sparse = hybrid.sparse.map(|weights| ("sparse", encode_sparse(weights)));
@@ -237,11 +289,14 @@ impl TextCommands {
             .arg(("COMBINE", fusion, 2 + 2 * factors.len(), factors, "WINDOW", window, "LOAD", load.len(), load))
             .arg(options.return_fields.is_none().then_some(("LOAD", "*")))
             .arg(option("AS_OF", options.as_of)) // refused by the server rather than ignored
-            .arg(("LIMIT", 0, limit, "PARAMS", if sparse.is_some() { 4 } else { 2 }, "vector", encode_vector(vector), sparse));
-        let rows = results(&self.0.run(&command).await?)?;
-        rows.into_iter()
-            .map(|fields| Ok(SearchResult { key: fields.get("__key")?, score: fields.get("__score")?, fields }))
-            .collect()
+            .arg(
+                order.map(SortBy::words).map(|(field, direction)| ("SORTBY", 4, format!("@{field}"), direction, "@__key", "ASC")),
+            )
+            .arg(("LIMIT", page.start, page.len()))
+            .arg(("PARAMS", if sparse.is_some() { 4 } else { 2 }, "vector", encode_vector(vector), sparse));
+        let reply = self.0.run(&command).await?;
+        let hit = |fields: Fields| Ok(SearchResult { key: fields.get("__key")?, score: fields.get("__score")?, fields });
+        Ok(Hits { total: total(&reply)?, hits: results(&reply)?.into_iter().map(hit).collect::<Result<_>>()? })
     }
 
     /// The rows after all steps.

@@ -1,12 +1,15 @@
 use std::collections::HashSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use redis::{Cmd, ToRedisArgs, cmd};
 
 use crate::encoding::option;
-use crate::reply::{items, nearest};
+use crate::reply::{items, nearest, total};
 use crate::text::create_command;
-use crate::{Fields, GraphValue, KeyType, MoonClient, Result, SearchResult, TextIndexOptions, encode_vector, escape};
+use crate::{
+    Fields, GraphValue, Hits, KeyType, MoonClient, Result, SearchResult, SortBy, TextIndexOptions, encode_vector, escape,
+};
 
 pub(crate) const DEFAULT_FIELD: &str = "vec";
 pub(crate) const DISTANCE: &str = "__vec_score";
@@ -138,7 +141,7 @@ impl VectorCommands {
         let path = (tuning.on == KeyType::Json).then(|| (format!("$[{}]", serde_json::Value::from(options.field)), "AS"));
         let definition = TextIndexOptions { on: tuning.on, language: None, retain: options.retain };
         let mut command = create_command(name, options.prefix, options.extra_schema, definition);
-        self.0.run(command.arg((path, options.field, "VECTOR", tuning.algorithm, words.len(), words))).await
+        self.0.create_index(command.arg((path, options.field, "VECTOR", tuning.algorithm, words.len(), words))).await
     }
 
     /// `delete_docs` also deletes the hashes, so other indexes over them lose them too.
@@ -182,6 +185,29 @@ impl VectorCommands {
     /// Like [`search_opts`](Self::search_opts), with a vector that is encoded as the field's number type.
     pub async fn search_raw(&self, index: &str, blob: &[u8], k: usize, options: SearchOptions<'_>) -> Result<Vec<SearchResult>> {
         nearest(&self.0.run(options.knn(cmd("FT.SEARCH").arg(index), blob, k).arg(("LIMIT", 0, k))).await?, DISTANCE)
+    }
+
+    /// A page of the `k` nearest documents, in any order, and without vectors unless they are named.
+    pub async fn search_page(
+        &self,
+        index: &str,
+        vector: &[f32],
+        k: usize,
+        options: SearchOptions<'_>,
+        page: Range<usize>,
+        order: Option<SortBy<'_>>,
+    ) -> Result<Hits> {
+        let mut command = cmd("FT.SEARCH");
+        options.knn(command.arg(index), &encode_vector(vector), k).arg((
+            option("SORTBY", order.map(SortBy::words)),
+            "LIMIT",
+            page.start,
+            page.len(),
+        ));
+        let reply = self.0.run(&command).await?;
+        self.0
+            .page_of(index, Hits { total: total(&reply)?, hits: nearest(&reply, DISTANCE)? }, options.return_fields.is_none())
+            .await
     }
 
     /// Documents like those with the keys `positive` and unlike `negative`, without these examples.

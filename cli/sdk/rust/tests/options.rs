@@ -1,7 +1,8 @@
 //! JSON, pushed changes and the rarer options, against the node or cluster at MOON_URL. Each test has keys of its own.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
+use futures_util::future::try_join3;
 use moondb::serde_json::{Value, json};
 use moondb::*;
 
@@ -119,6 +120,63 @@ fn pushed_changes() -> Result<()> {
         assert_eq!(cdc.read_envelopes("@pushed", read).await?.1[0]["after"]["key"], "pushed:3");
         cdc.drop_slot("pushed").await?;
         assert!(cdc.subscribe("@none", options).await.is_err());
+        Ok(())
+    })
+}
+
+#[test]
+fn pages() -> Result<()> {
+    with_client(async |client| {
+        let part = ("$.parts[*]['e m'] AS part", "VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2");
+        let extra_schema = &[("$.title AS title", "TEXT"), ("$.price AS price", "NUMERIC"), part];
+        let options = VectorIndexOptions { prefix: "p:", extra_schema, ..VectorIndexOptions::new(2, Metric::L2) };
+        client.vector().create_index_opts("p", options, IndexTuning { on: KeyType::Json, ..Default::default() }).await?;
+        for n in 0..6 {
+            let document = json!({"title": "lamp", "price": 9 - n, "vec": [n, 0], "parts": [{"e m": [0, n]}]});
+            client.json().set(&format!("p:{n}"), &document).await?;
+        }
+        let (order, second) = (Some(SortBy::Ascending("price")), TextSearchOptions { offset: 2, limit: 2, ..Default::default() });
+        for page in [
+            client.text().search_page("p", "lamp", second, order).await?,
+            client.text().hybrid_search_page("p", "lamp", &[0.0, 0.0], HybridOptions::default(), 2..4, order).await?,
+            client.vector().search_page("p", &[0.0, 0.0], 6, SearchOptions::default(), 2..4, order).await?,
+        ] {
+            assert_eq!((page.total, keys(&page.hits)), (6, vec!["p:3", "p:2"]));
+            assert_eq!(page.hits[0].document::<Value>()?, json!({"title": "lamp", "price": 6, "parts": [{}]}));
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn a_pipeline_keeps_the_order_of_its_calls() -> Result<()> {
+    with_client(async |client| {
+        let calls = |batch: MoonClient| async move {
+            let (json, graph) = (batch.json(), batch.graph());
+            let all =
+                try_join3(json.set("piped", &[1]), json.get::<Vec<u8>>("piped"), graph.query("piped-g", "CREATE (n:N) RETURN n"));
+            Ok((all.await?, batch))
+        };
+        let (((), read, created), ended) = client.pipeline(calls).await?;
+        assert_eq!(read, Some(vec![1]));
+        assert!(matches!(&created.rows[0][0], GraphValue::Node(node) if node.labels == ["N"]));
+        assert!(ended.json().get::<Value>("piped").await.is_err());
+        assert!(client.pipeline(|batch| async move { batch.json().get::<Value>("piped-g").await }).await.is_err());
+        Ok(())
+    })
+}
+
+#[test]
+fn dates_are_parameters() -> Result<()> {
+    with_client(async |client| {
+        for (value, cypher) in [
+            (GraphValue::date("2025-03-29"), "date({year: 2025, month: 3, day: 29})"),
+            ((UNIX_EPOCH - Duration::from_millis(250)).into(), "datetime('1969-12-31T23:59:59.75Z')"),
+            (Duration::from_millis(1500).into(), "duration({milliseconds: 1500})"),
+        ] {
+            let result = client.graph().query_with_params("dates", &format!("RETURN $v = {cypher}"), &[("v", value)]).await?;
+            assert_eq!(result.rows, [[GraphValue::Bool(true)]], "{cypher}");
+        }
         Ok(())
     })
 }
