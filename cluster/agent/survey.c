@@ -90,6 +90,12 @@ static void survey_recovery(struct survey *s, const struct agent_group *g)
              "lack: start it with its data directory, or give those up with CLUSTER FAILOVER "
              "TAKEOVER on %s, which has %" PRIu64 " keys",
              g->slots, at.text, best->vitals->keys);
+    else if (best == g->primary && best->vitals->keys == 0)
+        tell(s, best, "unserved",
+             "its %u slots are not served, because it came back without its WAL and no replica has "
+             "a copy: start it with its data directory, or give up all keys of those slots with "
+             "CLUSTER FAILOVER TAKEOVER on this node, and then restore a backup",
+             g->slots);
     else
         tell(
             s, g->primary, "unserved",

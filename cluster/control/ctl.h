@@ -49,6 +49,7 @@ struct ctl_opts {
     /* The ids that the node takes if this is its first start. */
     struct topo_cluster_id new_cluster;
     struct topo_id new_node, new_group;
+    bool lacks_wal; /* The node is to keep a WAL, and there is none yet. */
     /* Receives each new slot map with a reference, which the callee must release, and this
      * node's index in it. The first call comes at the end of ctl_open_*(). NULL if no maps are
      * wanted. */

@@ -74,6 +74,15 @@ static enum rc settle_node(struct ctl *c, char *why, size_t why_bytes)
         struct topo_node_join join = {.node = ctl__info(c, 1)};
         return propose_now(c, TOPO_NODE_JOIN, &join, why, why_bytes);
     }
+    /* Slots without a WAL mean that the data is lost. A new incarnation makes the group ask for
+     * consent, as it does in a larger cluster. */
+    const struct topo_group *group = topology_group_of(c->t, c->me);
+    if (rc == RC_OK && c->opts.lacks_wal && group != NULL && group->slots_count > 0) {
+        struct topo_node_join join = {.node = ctl__info(c, node->info.incarnation + 1)};
+        c->opts.lacks_wal = false;
+        return propose_now(c, TOPO_NODE_JOIN, &join, why, why_bytes);
+    }
+    c->opts.lacks_wal = false;
     if (rc != RC_OK || ctl__says(c, &node->info)) return rc;
     /* A node that is alone keeps its incarnation, since no peer could confuse one run with
      * another (docs/adr/0008). */

@@ -74,6 +74,16 @@ bool group__hears(const struct group *g, const struct peer *p)
     return p->heard_ms != 0 && g->in.now_ms - p->heard_ms <= tenths(g, SUSPECT_TENTHS);
 }
 
+static bool keeps_lineage(const struct group *g, const struct peer *p)
+{
+    return topology_node_find(g->in.topology, p->who.node)->info.level >= LINEAGE_LEVEL;
+}
+
+bool group__knows_lineage(const struct group *g, const struct peer *p)
+{
+    return p->heard_ms != 0 && (p->heartbeat.has_lineage || !keeps_lineage(g, p));
+}
+
 static struct topo_member present_incarnation(const struct group *g, struct topo_id node)
 {
     const struct topo_node *n = topology_node_find(g->in.topology, node);
@@ -131,7 +141,9 @@ void group_receive(struct group *g, struct topo_id from, const struct group_hear
 static void send_heartbeat(struct group *g, const struct peer *to)
 {
     struct group_heartbeat h = g->heartbeat;
-    h.has_lineage &= topology_node_find(g->in.topology, to->who.node)->info.level >= LINEAGE_LEVEL;
+    /* A member that has not been heard yet will ask, so it is spared the round trip. */
+    bool wanted = to->heard_ms == 0 || (to->heartbeat.flags & HEARTBEAT_ASKS_LINEAGE) != 0;
+    h.has_lineage = wanted && keeps_lineage(g, to);
     g->out.send(g->out.ctx, to->who.node, &h);
 }
 

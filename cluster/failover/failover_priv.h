@@ -25,6 +25,8 @@ enum heartbeat_flag {
     /* The replica is shutting down, and waits to be taken out of the in-sync set. */
     HEARTBEAT_STOPS = 16,
     HEARTBEAT_RECOVERED = 32, /* See lineage_source.recovered. */
+    /* The sender needs the receiver's lineage. Without this flag none is sent, to save traffic. */
+    HEARTBEAT_ASKS_LINEAGE = 64,
 };
 /* A claim says how good a member's data is for promotion; higher is better. */
 enum claim {
@@ -169,6 +171,8 @@ struct peer *group__primary(struct group *g);
  * of primary. */
 uint64_t group__since(const struct group *g, uint64_t then_ms);
 bool group__hears(const struct group *g, const struct peer *p);
+/* Returns true if the peer's last heartbeat has its lineage, or its program never sends one. */
+bool group__knows_lineage(const struct group *g, const struct peer *p);
 /* Returns true if the data plane follows the orders (orders.h) that it was last given. */
 bool group__obeyed(const struct group *g);
 /* Proposes an entry. Returns false if that is not possible now; a later step will see the same

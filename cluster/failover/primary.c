@@ -383,7 +383,6 @@ void group__lead(struct group *g)
     assert(g->next.service != GROUP_SERVE || g->in.now_ms < g->next_lease_ms);
     g->heartbeat.stamp_ms = g->in.now_ms;
     g->heartbeat.lease_ms = g->in.settings.lease_ms;
-    g->heartbeat.has_lineage = true;
     g->heartbeat.lineage = t->source.fork;
     if (t->source.recovered) g->heartbeat.flags |= HEARTBEAT_RECOVERED;
     bool stuck = t->opened && t->unserved_ms != 0 &&

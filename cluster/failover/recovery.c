@@ -52,7 +52,7 @@ static bool is_replaced(const struct group *g, const struct peer *p)
 
 static bool has_reported(const struct group *g, const struct peer *p)
 {
-    return group__hears(g, p) && p->heartbeat.epoch == g->topo->epoch;
+    return group__hears(g, p) && p->heartbeat.epoch == g->topo->epoch && group__knows_lineage(g, p);
 }
 
 /* A member outside the in-sync set is no witness, but it can show that a witness has lost data.

@@ -37,6 +37,15 @@ static enum claim own_claim(const struct group *g)
     return r->lineage.history != 0 || r->lineage.stream != 0 ? CLAIM_BEHIND : CLAIM_NONE;
 }
 
+/* Returns true if this node was the primary of some slots and has come back without its WAL. It then
+ * leads only on request. Older programs kept no lineage, so before an upgrade is finished, a WAL
+ * without one may simply be that of an empty group. */
+static bool has_lost_wal(const struct group *g)
+{
+    return g->heartbeat.claim == CLAIM_EMPTY && g->in.report->persistent &&
+           g->topo->slots_count > 0 && topology_level(g->in.topology) >= LINEAGE_LEVEL;
+}
+
 static bool is_better(const struct group *g, const struct peer *p)
 {
     struct group_position theirs = p->heartbeat.position, ours = g->heartbeat.position;
@@ -100,7 +109,7 @@ static enum topo_cause reason_for_candidacy(struct group *g)
     }
     if (!gone) return NO_CAUSE;
     if (g->request.kind == GROUP_TAKEOVER) return TOPO_RECOVER;
-    if (g->tenure.peers_count == 0) return willing ? TOPO_RESTART : NO_CAUSE;
+    if (g->tenure.peers_count == 0 && willing) return TOPO_RESTART;
     if (g->heartbeat.claim == CLAIM_BEHIND && !guard(IN_SYNC_ONLY)) return TOPO_RECOVER;
     if (!g->in.report->intact && !guard(INTACT)) return TOPO_RECOVER;
     g->recovery = group__recovery(g, &g->has_best_copy);
@@ -201,9 +210,10 @@ static void grant(struct group *g, const struct peer *primary)
 
 /* Notes where the primary's data comes from. An older program does not say, and may have taken
  * the lead without its WAL, so its promotion counts as a recovery. */
-static void note_source(struct tenure *t, const struct peer *primary)
+static void note_source(struct group *g, const struct peer *primary)
 {
-    if (t->source.known || primary == NULL || primary->heard_ms == 0) return;
+    struct tenure *t = &g->tenure;
+    if (t->source.known || primary == NULL || !group__knows_lineage(g, primary)) return;
     t->source.known = true;
     t->source.recovered =
         !primary->heartbeat.has_lineage || (primary->heartbeat.flags & HEARTBEAT_RECOVERED) != 0;
@@ -216,9 +226,8 @@ void group__follow(struct group *g)
     struct tenure *t = &g->tenure;
     const struct peer *primary = group__primary(g);
     g->heartbeat.claim = own_claim(g);
-    g->heartbeat.has_lineage = true;
     g->heartbeat.lineage = g->in.report->lineage;
-    note_source(t, primary);
+    note_source(g, primary);
     if (!is_primary_node(g, g->in.me.node)) {
         g->next.service = GROUP_SERVE; /* The slot map redirects clients to the primary. */
         if (g->in.settings.no_failover || g->in.report->disk_failed || g->in.report->hangs ||
@@ -231,6 +240,8 @@ void group__follow(struct group *g)
         t->gone_ms = 0;
     else if (t->gone_ms == 0)
         t->gone_ms = g->in.now_ms;
+    if (has_lost_wal(g)) g->heartbeat.flags |= HEARTBEAT_NOT_CANDIDATE;
+    if (!t->source.known || t->gone_ms != 0) g->heartbeat.flags |= HEARTBEAT_ASKS_LINEAGE;
     if (t->bound && t->bound_epoch != g->topo->epoch) t->bound = false;
     if (t->bound && guard(FENCE)) {
         g->state = "standing";

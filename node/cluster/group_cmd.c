@@ -95,8 +95,9 @@ static void failover_arrives(struct loop_post *post, struct loop *l)
     struct group_command *g = container_of(post, struct group_command, post);
     const struct topo_group *topo =
         topology_group_of(ctl_topology(loop_ctl(l)), ctl_me(loop_ctl(l)));
-    if (topo == NULL || topo->members_count == 1 ||
-        group_status(cluster_group()).orders->role == GROUP_PRIMARY) {
+    struct group_status s = group_status(cluster_group());
+    if (topo == NULL || (topo->members_count == 1 && s.recovery != RECOVERY_UNPROVEN) ||
+        s.orders->role == GROUP_PRIMARY) {
         (void)finish(g, "ERR You should send CLUSTER FAILOVER to a replica");
         return;
     }

@@ -31,6 +31,7 @@ static struct {
     char why[768];
 } control;
 static struct inbox answers;
+static bool lacks_wal; /* The node started in cluster mode, and has not found its WAL. */
 
 /* ---- Running the Raft log on the control thread. */
 
@@ -63,6 +64,7 @@ static struct ctl_opts log_opts(void)
     rng_secret(o.new_node.bytes, sizeof o.new_node.bytes);
     rng_secret(o.new_group.bytes, sizeof o.new_group.bytes);
     cluster_self(&o.self);
+    o.lacks_wal = lacks_wal;
     return o;
 }
 
@@ -360,6 +362,7 @@ static bool init(void)
 {
     script_host.in_cluster = in_cluster;
     script_host.refuse_keys = cluster_refuses_script;
+    lacks_wal = config.cluster_enabled && config.appendonly && access("log/MANIFEST", F_OK) != 0;
     return cluster_settings_fit();
 }
 

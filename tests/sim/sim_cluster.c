@@ -15,9 +15,8 @@
 #define NODE_TIMEOUT_MS 15000u /* the default, for figures */
 #define NODE_TIMEOUT_MS_TEST 5000u
 #define IDLE_MS 3000u
-/* The goal for an observer is 20 kbit/s. It is missed by the lineage in its group's ten heartbeats a second. */
-#define IDLE_BYTES_PER_S_MAX (2500u + 10 * 100u)
-#define RECOVERY_MS_MAX 8000u /* the goal after losing half of the primaries */
+#define IDLE_BYTES_PER_S_MAX 2500u /* the goal for an observer: 20 kbit/s */
+#define RECOVERY_MS_MAX 8000u      /* the goal after losing half of the primaries */
 #define DETECTION_MS_MAX (nodes.timeout_ms + 3000u)
 #define GOSSIP_MS_MAX 10000u
 #define SETTLE_MS_MAX 20000u
