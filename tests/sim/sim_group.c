@@ -52,14 +52,14 @@ static const struct world_focus focus_of[GUARDS] = {
 // clang-format on
 /* Where the search begins. It only saves time: after a change, put here what is printed. */
 static const uint64_t first_seed[GUARDS] = {
-    [GROUP_GUARD_LEASE_FROM_SENDING] = 11,
-    [GROUP_GUARD_LOG_LEASE] = 263,
+    [GROUP_GUARD_LEASE_FROM_SENDING] = 15,
+    [GROUP_GUARD_LOG_LEASE] = 387,
     [GROUP_GUARD_CLOCK_MARGIN] = 27,
-    [GROUP_GUARD_FENCE] = 425,
-    [GROUP_GUARD_ELIGIBLE_WAITS] = 263,
-    [GROUP_GUARD_FSYNC_WAITS] = 52,
+    [GROUP_GUARD_FENCE] = 511,
+    [GROUP_GUARD_ELIGIBLE_WAITS] = 631,
+    [GROUP_GUARD_FSYNC_WAITS] = 75,
     [GROUP_GUARD_RESTART_WAITS] = 164,
-    [GROUP_GUARD_INTACT] = 85,
+    [GROUP_GUARD_INTACT] = 350,
     [GROUP_GUARD_LINEAGE] = 3,
 };
 

@@ -33,8 +33,9 @@ struct flow_node {
     bool leads;    /* This node produces the stream, as its primary. */
     bool loading;  /* The data is not a consistent copy, as during a repair or full sync. */
     bool unplaced; /* Some changes have the offset FLOW_UNKNOWN. */
-    bool unmarked; /* The WAL had changes after its last marker, which the lineage omits. */
-    bool started;  /* The position has been recovered from the WAL. */
+    bool
+        unmarked; /* The WAL has changes that the lineage omits: after a marker, or on one shard. */
+    bool started; /* The position has been recovered from the WAL. */
     uint64_t resyncs[FLOW_KINDS], slots_repaired; /* Statistics of this node as a replica. */
     _Alignas(64) pthread_mutex_t lock;
     /* For each flow, the offset up to which a client wants an immediate sync. */

@@ -7,6 +7,8 @@
 #include "node/replication/group/flow_priv.h"
 
 #define ANY_OFFSET UINT64_MAX /* The slots concerned have no part in this flow. */
+/* A flag that exists only during the replay: some slots reach further than the lineage says. */
+#define UNEVEN (UINT32_C(1) << 31)
 
 /* What one shard has read: the newest lineage in each log of the current generation. */
 static struct sighting_of_shard {
@@ -30,19 +32,23 @@ static bool is_newer(const struct lineage *a, const struct lineage *b)
  * reaches only as far as both do. */
 static void combine(struct lineage *all, const struct lineage *part)
 {
-    uint32_t cut = (all->flags | part->flags) & LINEAGE_CUT;
+    uint32_t kept = (all->flags | part->flags) & (LINEAGE_CUT | UNEVEN);
     if (all->stream == part->stream && all->history == part->history) {
         if (topo_id_is_none(all->group)) memcpy(all, part, offsetof(struct lineage, flows));
-        for (uint32_t i = 0; i < all->flows; i++)
-            if (part->offset[i] < all->offset[i]) all->offset[i] = part->offset[i];
+        for (uint32_t i = 0; i < all->flows; i++) {
+            uint64_t a = all->offset[i], b = part->offset[i];
+            if (a != b && a != ANY_OFFSET && b != ANY_OFFSET) kept |= UNEVEN;
+            if (b < a) all->offset[i] = b;
+        }
     } else {
+        kept |= UNEVEN;
         if (is_newer(part, all)) *all = *part;
         /* The slots of one shard stand in an older stream, so some flow has not been reached. */
         for (uint32_t i = 0; i < all->flows; i++)
             if (all->offset[i] == ANY_OFFSET) all->offset[i] = 0;
         if (all->flows > 0 && !lineage_is_torn(all)) all->offset[0] = 0;
     }
-    all->flags |= cut;
+    all->flags |= kept;
 }
 
 static bool holds_slots_of(uint32_t log, uint32_t logs, uint32_t shard)
@@ -73,6 +79,7 @@ static void read_marker(struct lineage *l, struct bytes arg, uint32_t log, uint3
     struct flow_marker m = {.stream = 0};
     memcpy(&m, arg.data, arg.len < sizeof m ? arg.len : sizeof m);
     if (m.flows > SHARDS_MAX) return;
+    l->flags &= ~UNEVEN;
     size_t end = offsetof(struct flow_marker, offset) +
                  flow__marker_offsets(m.flows, log, logs) * sizeof *m.offset;
     bool stated = arg.len > end && lineage_parse(bytes_view(arg.data + end, arg.len - end), l);
@@ -110,6 +117,8 @@ void flow__lineage_recover(void)
     }
     for (uint32_t i = 0; i < all->flows; i++)
         if (all->offset[i] == ANY_OFFSET) all->offset[i] = 0;
+    flows.unmarked |= (all->flags & UNEVEN) != 0;
+    all->flags &= ~UNEVEN;
     if (all->stream != 0 || !topo_id_is_none(all->group) || cluster_keys() > 0)
         all->flags &= ~(uint32_t)LINEAGE_BLANK;
     if (node.journal_set != NULL && journal_set_was_cut(node.journal_set))
@@ -159,7 +168,7 @@ const char *flow__lineage_guard(const struct flow_changes *own, const struct flo
     const struct group_orders *o = &flows.orders;
     struct lineage lineage;
     bool is_covered = is_part_of_offer(&own->at, offer);
-    if (flows.loading || is_released || (is_covered && !flows.unmarked) || cluster_keys() == 0 ||
+    if (is_released || (is_covered && !flows.unmarked) || cluster_keys() == 0 ||
         node.workers[0]->shard.journal == NULL)
         return NULL;
     if (!o->source.known) return "it has not said yet where its data comes from";
@@ -167,10 +176,15 @@ const char *flow__lineage_guard(const struct flow_changes *own, const struct flo
     enum lineage_loss loss =
         is_covered ? LOSES_NOTHING
                    : lineage_loss(&lineage, o->group, o->history, o->mode, &o->source);
-    /* Changes after the last marker were probably in flight, unless the WAL was cut there. */
+    /* Changes that the lineage omits were probably in flight, unless the WAL was cut there or the
+     * mode is async. */
     if (loss == LOSES_NOTHING && flows.unmarked && o->source.recovered &&
         lineage.history < o->history)
         loss = LOSES_TAIL;
+    /* Half a copy proves nothing, but after a recovery it may be all that is left of some keys. */
+    if (flows.loading)
+        loss = o->source.recovered && lineage.history < o->history ? LOSES_ACKNOWLEDGED
+                                                                   : LOSES_NOTHING;
     if (loss == LOSES_NOTHING || aside_advance(&aside, kinds[loss], &lineage)) return NULL;
     return "this node first sets its own files aside";
 }

@@ -76,12 +76,16 @@ static bool commit(struct world *w, struct buf entry)
     return apply_next(w, w->topology);
 }
 
+static bool has_all(const struct world_node *n, const uint16_t *versions)
+{
+    for (uint16_t key = 0; key < HISTORY_KEYS; key++)
+        if (!history_contains(n->world, n->process->version(key), versions[key])) return false;
+    return true;
+}
+
 static bool has_all_seen(const struct world_node *n)
 {
-    const struct world *w = n->world;
-    for (uint16_t key = 0; key < HISTORY_KEYS; key++)
-        if (!history_contains(w, n->process->version(key), w->history.seen[key])) return false;
-    return true;
+    return has_all(n, n->world->history.seen);
 }
 
 /* Whether a node has a whole copy with all that clients have seen. */
@@ -125,8 +129,21 @@ static void note_debts(struct world *w, const struct world_node *promoted)
 {
     bool loses = !has_all_seen(promoted);
     w->counts->lossy += loses && w->mode != TOPO_ASYNC;
-    for (struct world_node *n = w->nodes; n < w->nodes + w->nodes_count; n++)
+    for (struct world_node *n = w->nodes; n < w->nodes + w->nodes_count; n++) {
         n->owes_aside = loses && w->persistent && is_complete(n);
+        memcpy(n->owed, w->history.seen, sizeof n->owed);
+    }
+}
+
+/* If a later primary has those writes again, no other copy of them is needed. From then on they count as seen. */
+static void forgive_debts(struct world *w, const struct world_node *promoted)
+{
+    for (struct world_node *n = w->nodes; n < w->nodes + w->nodes_count; n++) {
+        if (!n->owes_aside || !has_all(promoted, n->owed)) continue;
+        n->owes_aside = false;
+        for (uint16_t key = 0; key < HISTORY_KEYS; key++)
+            if (w->history.seen[key] == 0) w->history.seen[key] = n->owed[key];
+    }
 }
 
 static void note_in_sync(struct world *w)
@@ -158,7 +175,7 @@ static void decide(struct world *w, const struct world_proposal *p)
     w->counts->shrinks += p->type == TOPO_ISR_SHRINK;
     w->counts->grows += p->type == TOPO_ISR_GROW;
     w->counts->promotions[p->cause] += p->type == TOPO_PROMOTE;
-    w->nodes[p->node].owes_aside &= p->type != TOPO_PROMOTE;
+    if (p->type == TOPO_PROMOTE) forgive_debts(w, &w->nodes[p->node]);
     if (loses) note_debts(w, &w->nodes[p->node]);
     if (loses) history_forget(w);
     if (p->type == TOPO_ISR_GROW || p->type == TOPO_PROMOTE) note_in_sync(w);
