@@ -1,4 +1,4 @@
-"""The program of the last release: the one that MOON_RELEASED_BIN names, or else built from the history of this repository."""
+"""The programs of earlier releases. MOON_RELEASED_<commit> may name one; otherwise it is built from the history of this repository."""
 import fcntl
 import os
 import shutil
@@ -7,21 +7,21 @@ from pathlib import Path
 
 from moonlib.server import ROOT
 
-COMMIT = "ec9329dc"
+LEVEL_1, LEVEL_2 = "ec9329dc", "7e8e0f1b"  # The releases, by their feature levels. The second is 0.1.0.
 
 
-def released_binary():
-    if given := os.environ.get("MOON_RELEASED_BIN"):
+def released_binary(commit):
+    if given := os.environ.get(f"MOON_RELEASED_{commit}"):
         return given
-    tree = os.path.join(ROOT, "build", "released", COMMIT)
+    tree = os.path.join(ROOT, "build", "released", commit)
     whole = Path(tree, "whole")  # A build that was cut short can leave empty programs behind.
     os.makedirs(tree, exist_ok=True)
     with open(tree + ".lock", "w", encoding="ascii") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not whole.exists():
             shutil.rmtree(os.path.join(tree, "build"), ignore_errors=True)
-            archive = subprocess.run(["git", "-C", ROOT, "archive", COMMIT], capture_output=True, check=False)
-            assert archive.returncode == 0, f"this clone lacks commit {COMMIT}: fetch its history, or set MOON_RELEASED_BIN"
+            archive = subprocess.run(["git", "-C", ROOT, "archive", commit], capture_output=True, check=False)
+            assert archive.returncode == 0, f"this clone lacks commit {commit}: fetch its history, or set MOON_RELEASED_{commit}"
             subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
             plain = {name: value for name, value in os.environ.items() if not name.startswith(("MAKE", "MFLAGS"))}
             subprocess.run(["make", "-s", "-C", tree, f"-j{os.cpu_count()}", "build/release/moon", "build/release/moonctl"], env=plain, check=True)
@@ -30,4 +30,4 @@ def released_binary():
 
 
 if __name__ == "__main__":
-    print(released_binary())
+    print(released_binary(LEVEL_1), released_binary(LEVEL_2))

@@ -166,6 +166,20 @@ def test_a_full_disk(small_disk, io, shards, fsync):
         node.kill()
 
 
+@pytest.mark.parametrize("shards, remedy", [(1, "DEL"), (2, "FLUSHALL")])
+def test_a_disk_that_is_full_of_wal_is_freed_by_deleting_keys(small_disk, shards, remedy):
+    with start_moon(shards=shards, folder=str(small_disk(64 << 20)), appendonly="yes") as node, node.client() as c:
+        keys = []
+        while (reply := c.pipeline([("SET", f"k{len(keys)}", os.urandom(100000))])[0]) == b"OK":
+            keys.append(f"k{len(keys)}")
+        assert "no space left" in str(reply) and facts(c)["disk_low"] == "1" and len(keys) > 200, reply
+        c.call(*(("DEL", *keys[10:]) if remedy == "DEL" else (remedy,)))
+        until(lambda: facts(c)["disk_low"] == "0", pause=0.05)
+        assert c.call("SET", "again", 1) == b"OK" and c.call("DBSIZE") == (11 if remedy == "DEL" else 1)
+        node.stop()
+        assert log_is_whole(node.folder)
+
+
 @pytest.mark.parametrize("shards, fsync", crossing((1, 2), POLICIES))
 def test_killed_on_a_full_disk(small_disk, shards, fsync):
     """What was acknowledged before it was full is there after kill -9 and a start with room."""

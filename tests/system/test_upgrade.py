@@ -11,7 +11,7 @@ from moonlib.contents import contents
 from moonlib.copies import make_engines, released_writes
 from moonlib.definitions import all_agree, library, moonctl
 from moonlib.groups import ask, groups_of, hand_over, in_sync, serving, set_mode
-from moonlib.released import released_binary
+from moonlib.released import LEVEL_1, released_binary
 from moonlib.resp import Disconnected, ReplyError, parse, to_python
 from moonlib.server import StartFailed, start_moon
 from test_checkpoint import wait_rewritten
@@ -73,7 +73,7 @@ def replace(node, binary, groups):
 @pytest.mark.full
 @pytest.mark.timeout(1800)  # it may have to build the release
 def test_a_large_cluster_keeps_all_links_until_its_upgrade_is_finished():
-    with start_cluster(primaries=34, binary=released_binary(), shards=1) as cluster:
+    with start_cluster(primaries=34, binary=released_binary(LEVEL_1), shards=1) as cluster:
         def upgrade_nodes(nodes):
             for node in nodes:
                 node.stop()
@@ -104,7 +104,7 @@ def test_a_large_cluster_keeps_all_links_until_its_upgrade_is_finished():
 @pytest.mark.full
 @pytest.mark.timeout(1800)  # it may have to build the release
 def test_a_released_cluster_is_upgraded_under_load_goes_back_and_finishes():
-    old = released_binary()
+    old = released_binary(LEVEL_1)
     with start_cluster(primaries=3, replicas=1, binary=old, appendonly="yes", shards=2) as cluster:
         groups = groups_of(cluster)
         for group in groups:
@@ -158,7 +158,7 @@ def test_a_locked_cluster_gets_its_secret(lock, tmp_path):
     users = tmp_path / "users.acl"
     users.write_text("user default on >pw ~* &* +@all\n")
     args = [f"--{lock}", "pw" if lock == "requirepass" else users]
-    with start_cluster(primaries=3, binary=released_binary(), args=args, login=("pw",)) as cluster:
+    with start_cluster(primaries=3, binary=released_binary(LEVEL_1), args=args, login=("pw",)) as cluster:
         node, other, _ = cluster.nodes
         for step, each in enumerate(cluster.nodes):
             each.stop()
@@ -183,7 +183,7 @@ def test_new_types_wait_until_no_member_runs_the_previous_release():
     with start_moon() as alone, alone.client() as c:
         c.call(*writes[0])
         writes.append(("RESTORE", "r", 0, c.call("DUMP", "j")))
-    with start_cluster(primaries=1, replicas=2, binary=released_binary(), appendonly="yes") as cluster:
+    with start_cluster(primaries=1, replicas=2, binary=released_binary(LEVEL_1), appendonly="yes") as cluster:
         groups = groups_of(cluster)
         first, *others = groups[0]
         replace(first, None, groups)
@@ -214,7 +214,7 @@ def test_indexes_stay_whole_beside_the_previous_release():
         "TEMPORARY 9000 SCHEMA t TEXT", "LANGUAGE_FIELD l SCHEMA t TEXT", "ON JSON SCHEMA $.t TEXT", "NOSTEM SCHEMA t TEXT", "SCHEMA s GEOSHAPE",
         "SCHEMA v VECTOR SVS-VAMANA 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2", "SCHEMA " + " ".join(texts))]
     changes += [line.split() for line in ("FT.ALTER i SCHEMA ADD " + " ".join(texts[1:]), "FT._CREATEIFNX new SCHEMA t TEXT", "FT.DROP i")]
-    with start_cluster(primaries=3, binary=released_binary(), appendonly="yes") as cluster:
+    with start_cluster(primaries=3, binary=released_binary(LEVEL_1), appendonly="yes") as cluster:
         groups = groups_of(cluster)
         first, _, old = cluster.nodes
         for node in cluster.nodes[:2]:
@@ -236,7 +236,7 @@ def test_indexes_stay_whole_beside_the_previous_release():
 @pytest.mark.full
 @pytest.mark.timeout(1800)
 def test_what_old_commands_write_at_level_1_opens_in_the_previous_release():
-    old = released_binary()
+    old = released_binary(LEVEL_1)
     with start_cluster(primaries=1, replicas=2, binary=old, appendonly="yes", shards=2, args=["--enable-debug-command", "yes"]) as cluster:
         groups = groups_of(cluster)
         for node in cluster.nodes:

@@ -5,10 +5,12 @@ import signal
 
 import pytest
 
+from moonlib.certs import Certificates
 from moonlib.cluster import soon, start_cluster
 from moonlib.copies import Anywhere, Running, Writer, ctl, done, everything, move_slots
-from moonlib.groups import groups_of, hand_over, in_sync, set_mode
-from moonlib.server import start_moon
+from moonlib.groups import group_info, groups_of, hand_over, in_sync, set_mode
+from moonlib.released import LEVEL_2, released_binary
+from moonlib.server import free_port, start_moon
 
 
 def fill(servers, name, count=200):
@@ -52,6 +54,45 @@ def test_a_damaged_primary_does_not_win(mode, damage, victim_first, tmp_path):
         for node in [victim, *others] if victim_first else [*others, victim]:
             node.start()
         assert [node.call("DBSIZE") for node in in_sync(cluster.nodes)] == [400] * 3
+
+
+def test_a_lone_primary_without_its_wal_waits_for_the_disk_or_for_consent(tmp_path):
+    def advice():
+        code, out, err = ctl("health", "-p", node.port)
+        return code != 0 and "without its WAL" in out + err and "TAKEOVER on this node" in out + err
+
+    with start_cluster(primaries=1, appendonly="yes") as cluster:
+        node, = cluster.nodes
+        wal = os.path.join(node.folder, "log")
+        fill([node], "k")
+        node.kill()
+        shutil.move(wal, tmp_path / "log")
+        for _ in range(2):  # The WAL that the first start makes does not pass for the lost one.
+            node.start()
+            soon(advice)
+            assert group_info(node)["recovery"] == "unproven" and "CLUSTERDOWN" in node.error("GET", "k1")
+            node.kill()
+        shutil.rmtree(wal)
+        shutil.move(tmp_path / "log", wal)
+        node.start()
+        done("health", "--wait", "60s", "-p", node.port)
+        assert node.call("DBSIZE") == 200
+        node.kill()
+        shutil.rmtree(wal)
+        node.start()
+        soon(advice)
+        assert node.call("CLUSTER", "FAILOVER", "TAKEOVER") == b"OK"
+        node.kill()
+        node.start()  # A group without keys needs no consent.
+        done("health", "--wait", "60s", "-p", node.port)
+        assert node.call("SET", "k", 1) == b"OK"
+
+
+def test_health_warns_of_a_ca_that_ends_before_its_certificates(tmp_path):
+    certs = Certificates(tmp_path)  # Its CA lasts two days.
+    with start_moon(args=["--tls-port", free_port(), *certs.args(certs.make("own", "DNS:own", days=90))]) as node:
+        said = "".join(ctl("health", "-p", node.port)[1:])
+        assert "the certificate of its CA ends in 2.0 days" in said and "its certificate" not in said
 
 
 def test_a_replica_of_an_empty_primary_keeps_its_files():
@@ -116,9 +157,10 @@ def test_over_to_the_second_site_and_back(trips, tmp_path):
             option = "--replace-live" if forced else "--replace"
 
 
-@pytest.mark.skipif("MOON_PREVIOUS_BIN" not in os.environ, reason="MOON_PREVIOUS_BIN names no program of version 0.1.0")
+@pytest.mark.full
+@pytest.mark.timeout(1800)  # it may have to build the release
 def test_a_cluster_of_the_previous_version_upgrades_node_by_node():
-    with start_cluster(primaries=1, replicas=2, appendonly="yes", binary=os.environ["MOON_PREVIOUS_BIN"]) as cluster:
+    with start_cluster(primaries=1, replicas=2, appendonly="yes", binary=released_binary(LEVEL_2)) as cluster:
         set_mode(cluster.nodes, "sync")
         for step, node in enumerate(cluster.nodes):
             fill(cluster.nodes, f"step{step}:")
@@ -132,3 +174,26 @@ def test_a_cluster_of_the_previous_version_upgrades_node_by_node():
             node.start()
         assert [node.call("DBSIZE") for node in in_sync(cluster.nodes)] == [600] * 3
         assert cluster.nodes[0].info()["feature_level"] == "3"
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
+def test_an_upgraded_replica_keeps_its_files_when_an_emptied_primary_of_the_previous_version_wins():
+    with start_cluster(primaries=1, replicas=1, appendonly="yes", binary=released_binary(LEVEL_2)) as cluster:
+        primary, replica = in_sync(cluster.nodes)
+        fill(cluster.nodes, "k")
+        replica.stop()
+        replica.start(binary=None)
+        assert in_sync(cluster.nodes) == [primary, replica]
+        soon(lambda: replica.call("DBSIZE") == 200)
+        replica.stop()
+        primary.kill()
+        shutil.rmtree(os.path.join(primary.folder, "log"))
+        primary.start()
+        replica.start()
+        if in_sync(cluster.nodes)[0] is replica:  # The old program gives way if it hears of the data in time.
+            assert primary.call("DBSIZE") == 200
+            return
+        name, = os.listdir(os.path.join(replica.folder, "aside"))
+        done("data", "restore", replica.folder, name, "-p", primary.port, "--yes")
+        assert primary.call("DBSIZE") == 200
