@@ -376,11 +376,9 @@ bool group_step(struct group *g, const struct group_inputs *in)
     if (active) take_part(g);
     watch_request(g, active);
     give_orders(g);
-    /* After a restart, the data plane finds its position only once it has its first orders
-     * (orders.h). A heartbeat before that would claim that this member has no data, and a member
-     * with less could be promoted. */
-    bool has_reported = in->report->intact || in->report->serial != 0;
-    if (active && has_reported) send_heartbeats(g);
+    /* An earlier heartbeat would claim that this member has no data, and a member with less could
+     * be promoted. */
+    if (active && group__has_reported(g)) send_heartbeats(g);
     return g->hurry;
 }
 

@@ -160,6 +160,12 @@ static inline uint64_t grace_ms(uint64_t lease_ms)
     return lease_ms + (guard(CLOCK_MARGIN) ? lease_ms / 10 + 2 : 0);
 }
 
+/* After a restart, the data plane finds its position only once it has its first orders. */
+static inline bool group__has_reported(const struct group *g)
+{
+    return g->in.report->intact || g->in.report->serial != 0;
+}
+
 /* ---- Helpers that every member uses (failover.c). */
 const struct topo_group_member *group__member(const struct group *g, struct topo_id node);
 /* Returns NULL if there is no such peer. */

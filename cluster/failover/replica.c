@@ -109,6 +109,7 @@ static enum topo_cause reason_for_candidacy(struct group *g)
     }
     if (!gone) return NO_CAUSE;
     if (g->request.kind == GROUP_TAKEOVER) return TOPO_RECOVER;
+    if (!group__has_reported(g)) return NO_CAUSE;
     if (g->tenure.peers_count == 0 && willing) return TOPO_RESTART;
     if (g->heartbeat.claim == CLAIM_BEHIND && !guard(IN_SYNC_ONLY)) return TOPO_RECOVER;
     if (!g->in.report->intact && !guard(INTACT)) return TOPO_RECOVER;

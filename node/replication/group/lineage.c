@@ -178,7 +178,7 @@ const char *flow__lineage_guard(const struct flow_changes *own, const struct flo
                    : lineage_loss(&lineage, o->group, o->history, o->mode, &o->source);
     /* Changes that the lineage omits were probably in flight, unless the WAL was cut there or the
      * mode is async. */
-    if (loss == LOSES_NOTHING && flows.unmarked && o->source.recovered &&
+    if (loss == LOSES_NOTHING && flows.unmarked && (o->source.recovered || o->mode == TOPO_ASYNC) &&
         lineage.history < o->history)
         loss = LOSES_TAIL;
     /* Half a copy proves nothing, but after a recovery it may be all that is left of some keys. */
