@@ -191,9 +191,7 @@ def test_an_upgraded_replica_keeps_its_files_when_an_emptied_primary_of_the_prev
         shutil.rmtree(os.path.join(primary.folder, "log"))
         primary.start()
         replica.start()
-        if in_sync(cluster.nodes)[0] is replica:  # The old program gives way if it hears of the data in time.
-            assert primary.call("DBSIZE") == 200
-            return
+        assert in_sync(cluster.nodes)[0] is primary and replica.call("DBSIZE") == 0
         name, = os.listdir(os.path.join(replica.folder, "aside"))
         done("data", "restore", replica.folder, name, "-p", primary.port, "--yes")
         assert primary.call("DBSIZE") == 200
