@@ -221,6 +221,7 @@ static enum rc snapshots_read(struct store *s, const struct names *names, struct
                             load->snapshot.term != names->snap[i].term))
             why = "its name and its head differ";
         load->has_snapshot = why == NULL;
+        load->is_outdated = why == NULL && load->snapshot.is_outdated;
         if (why != NULL && is_foreign(why)) rc = refuse(s, RC_INVALID, path, 0, why);
         if (why == NULL || rc != RC_OK) continue;
         log_warning("raftlog", "%s{path}: offset %llu{offset}: %s{reason}", path,
@@ -288,18 +289,34 @@ static enum rc zero_tail(struct store *s, const char *path, struct bytes file, u
     return err < 0 ? refuse_io(s, path, "cut the torn tail", err) : RC_OK;
 }
 
+/* Returns NULL, or why the payload cannot be read. */
+static const char *decrypt(struct store_load *load, struct bytes *payload)
+{
+    struct buf room = {.tag = MEM_RAFT};
+    load->is_outdated |= !rl_is_as_written_now(true, *payload);
+    const char *why = rl_unseal(payload, &room);
+    if (payload->len > 0)
+        payload->data = memcpy(arena_alloc(&load->decrypted, room.len), room.data, room.len);
+    buf_free(&room);
+    return why;
+}
+
 static enum rc segment_scan(struct store *s, const char *path, struct bytes file, bool newest,
                             struct store_load *load)
 {
     uint64_t at = SEGMENT_HEAD_BYTES, highest = s->head.first_index - 1;
     struct record r;
     s->proven = SEGMENT_HEAD_BYTES;
+    load->is_outdated |= !rl_is_as_written_now(s->head.is_sealed, BYTES_LIT(""));
     while (record_get(file, s->head.crc, at, &r)) {
         if (r.batch > s->proven) s->proven = r.batch;
+        uint64_t bytes = record_bytes(r.payload.len);
+        const char *why = s->head.is_sealed ? decrypt(load, &r.payload) : NULL;
+        if (why != NULL) return refuse(s, is_foreign(why) ? RC_INVALID : RC_CORRUPT, path, at, why);
         if (!record_take(load, &r))
             return refuse(s, RC_CORRUPT, path, at, "the record does not follow the one before");
         if (r.index > highest) highest = r.index;
-        at += record_bytes(r.payload.len);
+        at += bytes;
     }
     store__segment_add(s, (struct segment){s->head.sequence, s->head.first_index, highest});
     s->offset = at;
@@ -465,13 +482,15 @@ static enum rc open_all(struct store *s, struct names *names, struct store_load 
     return rc;
 }
 
-enum rc store_open(struct store *s, struct io *io, const char *dir, const struct store_ids *ids,
-                   uint32_t segment_bytes, struct store_load *load)
+static enum rc open_once(struct store *s, struct io *io, const char *dir,
+                         const struct store_ids *ids, uint32_t segment_bytes,
+                         struct store_load *load)
 {
     *s = (struct store){.io = io, .dir = dir, .ids = *ids, .segment_bytes = segment_bytes};
     *load = (struct store_load){0};
     buf_init(&s->out, MEM_RAFT);
     buf_init(&load->snapshot_body, MEM_RAFT);
+    arena_init(&load->decrypted);
     for (enum target t = 0; t < TARGET_COUNT; t++)
         s->fd[t] = -1;
     (void)snprintf(s->path[TARGET_META0], STORE_PATH_MAX, "%s/meta.0", dir);
@@ -488,8 +507,20 @@ enum rc store_open(struct store *s, struct io *io, const char *dir, const struct
     return rc;
 }
 
+enum rc store_open(struct store *s, struct io *io, const char *dir, const struct store_ids *ids,
+                   uint32_t segment_bytes, struct store_load *load)
+{
+    enum rc rc = open_once(s, io, dir, ids, segment_bytes, load);
+    if (rc != RC_OK || !load->is_outdated) return rc;
+    if (!store__rewrite_files(s)) return RC_IO;
+    store_abandon(s);
+    store_load_free(load);
+    return open_once(s, io, dir, ids, segment_bytes, load);
+}
+
 void store_load_free(struct store_load *load)
 {
+    arena_free(&load->decrypted);
     for (uint32_t i = 0; i < load->file_count; i++)
         buf_free(&load->file[i]);
     mem_free(MEM_RAFT, load->entries, load->cap * sizeof *load->entries);

@@ -5,9 +5,11 @@
 #include "shard/base/assert.h"
 #include "shard/base/codec.h"
 #include "shard/base/crc.h"
+#include "shard/rt/cipher.h"
 
 static const char magic[8] = {'M', 'O', 'O', 'N', 'R', 'S', 'E', 'G'};
 #define FORMAT 1u
+#define FORMAT_SEALED 2u
 
 bool bytes_all_zero(struct bytes b)
 {
@@ -20,7 +22,8 @@ void segment_head_put(uint8_t out[SEGMENT_HEAD_BYTES], const struct store_ids *i
 {
     memset(out, 0, SEGMENT_HEAD_BYTES);
     memcpy(out, magic, sizeof magic);
-    store32(out + 8, FORMAT);
+    head->is_sealed = cipher_writes();
+    store32(out + 8, head->is_sealed ? FORMAT_SEALED : FORMAT);
     store32(out + 12, head->sequence);
     memcpy(out + 16, ids->cluster, sizeof ids->cluster);
     memcpy(out + 32, ids->node, sizeof ids->node);
@@ -43,7 +46,8 @@ const char *segment_head_get(struct bytes file, const struct store_ids *ids,
     if (memcmp(at, magic, sizeof magic) != 0) return "no segment of a Raft log";
     out->crc = load32(at + SEGMENT_HEAD_BYTES - 4);
     if (crc32c(0, at, SEGMENT_HEAD_BYTES - 4) != out->crc) return "the head's checksum is wrong";
-    if (load32(at + 8) != FORMAT) return "written by a newer version";
+    out->is_sealed = load32(at + 8) == FORMAT_SEALED;
+    if (load32(at + 8) != FORMAT && !out->is_sealed) return "written by a newer version";
     if (memcmp(at + 16, ids->cluster, sizeof ids->cluster) != 0) return "of another cluster";
     if (memcmp(at + 32, ids->node, sizeof ids->node) != 0) return "of another node";
     out->sequence = load32(at + 12);
@@ -84,7 +88,7 @@ bool record_get(struct bytes file, uint32_t seed, uint64_t offset, struct record
     if (offset > file.len || file.len - offset < RECORD_HEAD_BYTES) return false;
     const uint8_t *at = file.data + offset;
     uint64_t payload = load32(at);
-    if (payload > RAFT_BATCH_BYTES_MAX) return false;
+    if (payload > RAFT_BATCH_BYTES_MAX + CIPHER_BYTES) return false;
     uint64_t total = record_bytes(payload);
     if (total > file.len - offset) return false;
     *out = (struct record){

@@ -3,10 +3,12 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/crc.h"
+#include "shard/rt/cipher.h"
 
 static const char magic[8] = {'M', 'O', 'O', 'N', 'R', 'S', 'N', 'P'};
 static const char foot_magic[8] = {'M', 'O', 'O', 'N', 'R', 'E', 'N', 'D'};
 #define FORMAT 1u
+#define FORMAT_SEALED 2u
 
 struct snap_head { /* little-endian */
     char magic[8];
@@ -44,11 +46,11 @@ static void body_copy(uint8_t *out, const struct store_snapshot *s, uint64_t fro
     }
 }
 
-void snapshot_put(struct buf *out, const struct store_ids *ids, const struct store_snapshot *s)
+static void put_file(struct buf *out, const struct store_ids *ids, const struct store_snapshot *s)
 {
     uint64_t body = s->members.len + s->data.len;
     struct snap_head h = {
-        .format = FORMAT,
+        .format = cipher_writes() ? FORMAT_SEALED : FORMAT,
         .chunk_bytes = RAFT_SNAPSHOT_CHUNK_BYTES,
         .members_bytes = (uint32_t)s->members.len,
         .index = s->index,
@@ -80,6 +82,28 @@ void snapshot_put(struct buf *out, const struct store_ids *ids, const struct sto
     buf_add(out, &f, sizeof f);
 }
 
+void snapshot_put(struct buf *out, const struct store_ids *ids, const struct store_snapshot *s)
+{
+    struct buf room = {.tag = MEM_RAFT};
+    struct store_snapshot sealed = *s;
+    sealed.data = rl_seal(s->data, &room);
+    put_file(out, ids, &sealed);
+    buf_free(&room);
+}
+
+/* The plain state takes the place of the sealed one, at the end of the body. */
+static const char *decrypt_state(struct buf *body, struct bytes *data)
+{
+    struct buf room = {.tag = MEM_RAFT};
+    size_t start = body->len - data->len;
+    const char *why = rl_unseal(data, &room);
+    body->len = start;
+    buf_add_bytes(body, *data);
+    data->data = body->data + start;
+    buf_free(&room);
+    return why;
+}
+
 static const char *head_get(struct bytes file, const struct store_ids *ids, struct snap_head *h,
                             uint64_t *offset_out)
 {
@@ -90,11 +114,11 @@ static const char *head_get(struct bytes file, const struct store_ids *ids, stru
     memcpy(h, file.data, sizeof *h);
     if (memcmp(h->magic, magic, sizeof magic) != 0) return "no snapshot of a Raft log";
     if (crc32c(0, h, sizeof *h - 4) != h->crc) return "the head's checksum is wrong";
-    if (h->format != FORMAT) return "written by a newer version";
+    if (h->format != FORMAT && h->format != FORMAT_SEALED) return "written by a newer version";
     if (memcmp(h->cluster, ids->cluster, sizeof h->cluster) != 0) return "of another cluster";
     if (memcmp(h->node, ids->node, sizeof h->node) != 0) return "of another node";
     bool sane = h->chunk_bytes > 0 && h->members_bytes <= h->body_bytes &&
-                h->body_bytes <= RAFT_SNAPSHOT_BYTES_MAX;
+                h->body_bytes <= RAFT_SNAPSHOT_BYTES_MAX + CIPHER_BYTES;
     return sane ? NULL : "the head makes no sense";
 }
 
@@ -141,5 +165,6 @@ const char *snapshot_get(struct bytes file, const struct store_ids *ids, struct 
         .members = bytes_view(body->data, h.members_bytes),
         .data = bytes_view(body->data + h.members_bytes, (size_t)h.body_bytes - h.members_bytes),
     };
-    return NULL;
+    out->is_outdated = !rl_is_as_written_now(h.format == FORMAT_SEALED, out->data);
+    return h.format == FORMAT_SEALED ? decrypt_state(body, &out->data) : NULL;
 }

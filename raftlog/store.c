@@ -117,15 +117,18 @@ static uint64_t op_bytes(const struct store_op *op)
     if (op->kind == OP_TRUNCATE || op->kind == OP_MARK) return RECORD_HEAD_BYTES;
     uint64_t n = 0;
     for (uint32_t i = 0; i < op->count; i++)
-        n += record_bytes(op->entries[i].payload.len);
+        n += record_bytes(rl_sealed_bytes(op->entries[i].payload.len));
     return n;
 }
 
 static void put_record(struct store *s, struct record r)
 {
+    struct buf room = {.tag = MEM_RAFT};
     size_t before = s->out.len;
     r.batch = (uint32_t)s->synced;
+    r.payload = rl_seal(r.payload, &room);
     record_put(&s->out, s->head.crc, s->offset, &r);
+    buf_free(&room);
     s->offset += s->out.len - before;
     struct segment *newest = &s->segment[s->segment_count - 1];
     if (r.index > newest->last_index) newest->last_index = r.index;

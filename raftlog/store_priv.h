@@ -8,6 +8,7 @@
 #define MOON_RAFTLOG_STORE_PRIV_H
 
 #include "raftlog/raftlog.h"
+#include "shard/base/arena.h"
 #include "shard/base/buf.h"
 #include "shard/base/limits.h"
 #include "shard/base/rc.h"
@@ -45,6 +46,7 @@ struct store_entry {
 struct store_snapshot {
     uint64_t index, term, members_index;
     struct bytes members, data;
+    bool is_outdated; /* snapshot_get(): its file is not encrypted as one would be now. */
 };
 
 /* ---- codecs, pure (segment.c, meta.c, snap.c) */
@@ -52,7 +54,8 @@ struct store_snapshot {
 struct segment_head {
     uint32_t sequence, file_bytes;
     uint64_t first_index, prev_term;
-    uint32_t crc; /* seeds the records' */
+    uint32_t crc;   /* seeds the records' */
+    bool is_sealed; /* Its payloads are encrypted. segment_head_put() sets it. */
 };
 void segment_head_put(uint8_t out[SEGMENT_HEAD_BYTES], const struct store_ids *ids,
                       struct segment_head *head);
@@ -87,6 +90,14 @@ void snapshot_put(struct buf *out, const struct store_ids *ids, const struct sto
 /* Unpacks into `body`, which the views of *out point into. */
 const char *snapshot_get(struct bytes file, const struct store_ids *ids, struct buf *body,
                          struct store_snapshot *out, uint64_t *offset_out);
+
+/* ---- encryption at rest (sealing.c). Without it, and for an empty text, the first two change nothing. */
+
+size_t rl_sealed_bytes(size_t plain_bytes);
+struct bytes rl_seal(struct bytes plain, struct buf *room);
+/* Makes *text a view of `room`. Returns NULL, or why it cannot. */
+const char *rl_unseal(struct bytes *text, struct buf *room);
+bool rl_is_as_written_now(bool is_sealed, struct bytes text);
 
 /* ---- the queue (store.c, steps.c) */
 
@@ -191,6 +202,8 @@ struct store_load {
     uint32_t file_count;
     size_t file_bytes;              /* of the array */
     uint64_t base_index, base_term; /* entry before the first in the files */
+    struct arena decrypted;         /* the payloads of sealed segments */
+    bool is_outdated;               /* A file is not encrypted as one would be now. */
 };
 /* Blocking. Ends torn tails, removes left-overs, finishes an interrupted install. */
 MUST_CHECK enum rc store_open(struct store *s, struct io *io, const char *dir,
@@ -224,6 +237,7 @@ bool store__plan_next(struct store *s); /* false: nothing to do */
 void store__complete(struct store *s);
 void store__run(struct store *s);
 bool store__run_blocking(struct store *s);
+bool store__rewrite_files(struct store *s); /* sealing.c */
 void store__segment_path(const struct store *s, uint32_t sequence, uint64_t first_index, char *out);
 void store__snapshot_path(const struct store *s, uint64_t index, uint64_t term, char *out);
 void store__segment_add(struct store *s, struct segment segment);

@@ -112,6 +112,11 @@ bool cipher_writes(void)
     return writes_encrypted;
 }
 
+bool cipher_has_first_key(const uint8_t head[static CIPHER_HEAD_BYTES])
+{
+    return keys_count > 0 && memcmp(head, keys[0].id, ID_BYTES) == 0;
+}
+
 /* ---- texts */
 
 static struct cipher *make(const struct key *k, const uint8_t *head)

@@ -18,6 +18,8 @@
 /* RC_NOTFOUND, RC_INVALID: *why says what is wrong. `writes`: what is written from now on is encrypted. */
 MUST_CHECK enum rc cipher_load(const char *path, bool writes, struct buf *why);
 bool cipher_writes(void);
+/* Was the text with this head encrypted by the key that writes? */
+bool cipher_has_first_key(const uint8_t head[static CIPHER_HEAD_BYTES]);
 
 struct cipher;
 /* For a writer: head_out stands before each of its texts. */

@@ -144,7 +144,7 @@ class Server:
         status = self.process.poll()
         tail = self.log_tail()
         self.kill()
-        raise StartFailed(f"{' '.join(self.argv)}\nnot ready (status {status}); its log ends:\n{tail}")
+        raise StartFailed(f"{' '.join(map(str, self.argv))}\nnot ready (status {status}); its log ends:\n{tail}")
 
     def signal(self, number):
         self.process.send_signal(number)

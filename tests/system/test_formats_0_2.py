@@ -27,3 +27,9 @@ def test_a_backup_with_sealed_users(tmp_path):
     with start_moon() as node, node.client() as c:
         done("restore", unpack("sealed-v1/backups.tar.gz", tmp_path / "backups"), "-p", node.port, "--key-file", key)
         assert c.call("AUTH", "app", "pw") == b"OK" and c.call("GET", "k") == b"v"
+
+
+def test_an_encrypted_raft_log(tmp_path):
+    (key := tmp_path / "key").write_text(f"{7:064}\n")
+    with start_moon(folder=unpack("raftlog-v2/dir.tar.gz", tmp_path / "dir"), args=["--cluster-enabled", "yes", "--encryption-key-file", key]) as node:
+        until(lambda: node.client().call_raw("AUTH", "app", "pw") == b"+OK\r\n")
