@@ -1,7 +1,5 @@
 #include "cli/backup/sealed.h"
 
-#include <stdio.h>
-
 #include "shard/base/base64.h"
 #include "shard/resp/fields.h"
 #include "shard/rt/cipher.h"
@@ -15,14 +13,17 @@ static void set_lines(struct buf *to, struct bytes text)
     buf_add_bytes(to, text);
 }
 
-/* A node of 0.1.0 lacks the command, and a user that was made for it may lack the right. */
-static void warn_if_encrypted(struct peer *node)
+/* A node of 0.1.0 lacks the command, and a user that was made for it may lack the right. A user who may not even read the setting
+ * cannot tell that the node writes plain files. */
+static void fail_unless_plain(struct peer *node)
 {
-    char cipher[32];
-    if (peer_setting(node, "encryption-at-rest", cipher, sizeof cipher) &&
-        strncmp(cipher, "aes", 3) == 0)
-        fprintf(stderr, "the users and settings of this backup are not encrypted, since the node "
-                        "refuses BACKUP.SEAL: upgrade it, or grant +backup.seal\n");
+    const char *name = "encryption-at-rest";
+    const struct resp_value *reply = PEER_TRY(node, "CONFIG", "GET", name);
+    if (reply->type != RESP_ERROR && !bytes_is(fields_get(reply, name)->text, "aes-256-gcm"))
+        return;
+    peer_fail(node, CLI_REFUSED, "upgrade the node, or grant this user +backup.seal",
+              "the node refuses BACKUP.SEAL, so the users of an encrypted backup would be stored "
+              "in plain text");
 }
 
 void sealed_make(struct peer *node, struct sealing *last, struct buf *lines)
@@ -32,14 +33,17 @@ void sealed_make(struct peer *node, struct sealing *last, struct buf *lines)
         PEER_SEND(node, BYTES_LIT("BACKUP.SEAL"), buf_bytes(lines));
         const struct resp_value *reply = peer_read(node);
         bool is_sealed = reply->type != RESP_ERROR && reply->text.len > 0;
-        if (node->failure != CLI_OK) return;
+        if (reply->type == RESP_ERROR) fail_unless_plain(node);
+        if (node->failure != CLI_OK) {
+            lines->len = 0;
+            return;
+        }
         set_lines(&last->plain, buf_bytes(lines));
         set_lines(&last->sealed, is_sealed ? BYTES_LIT(MARK) : buf_bytes(lines));
         if (is_sealed) {
             base64_encode(&last->sealed, reply->text);
             buf_add_byte(&last->sealed, '\n');
         }
-        if (reply->type == RESP_ERROR) warn_if_encrypted(node);
     }
     set_lines(lines, buf_bytes(&last->sealed));
 }

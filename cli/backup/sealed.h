@@ -9,7 +9,7 @@
 struct sealing {
     struct buf plain, sealed;
 };
-/* Replaces the lines if the node encrypts what it writes. */
+/* Replaces the lines if the node encrypts what it writes. If it then refuses, that is the peer's failure. */
 void sealed_make(struct peer *node, struct sealing *last, struct buf *lines);
 void sealed_forget(struct sealing *last);
 /* Replaces sealed lines by the plain ones. False: the file, which may be NULL, lacks their key. */
