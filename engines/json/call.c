@@ -9,6 +9,7 @@
     "ERR the copies of this value for all matches of the path would take more than 64 MB: use a "  \
     "path with fewer matches, in several commands"
 #define QUOTED_MAX 200u
+#define PATH_STEP 4 /* A step of a path takes so many of the meter. */
 
 /* ---- arguments */
 
@@ -70,7 +71,8 @@ bool json__begin(struct json_call *c, struct exec *x, uint32_t path_arg)
 void json__allow_steps(struct json_call *c)
 {
     struct exec_meter *m = exec_meter(c->x);
-    if (c->root != NULL && m->steps_left >= 0) m->steps_left += json_path_steps_for(c->root);
+    if (c->root != NULL && m->steps_left >= 0)
+        m->steps_left += PATH_STEP * json_path_steps_for(c->root);
 }
 
 bool json__read(struct json_call *c, struct bytes key)
@@ -86,7 +88,10 @@ bool json__open(struct json_call *c, struct bytes key)
 {
     if (c->path.projection != NULL)
         return json__refuse(c->x, "ERR this path computes a value, so it names no place to change");
-    if (!engine_key_open(c->x, key, &json_type, &c->key)) return false;
+    json__opening = &c->path;
+    bool is_open = engine_key_open(c->x, key, &json_type, &c->key);
+    json__opening = NULL;
+    if (!is_open) return false;
     c->writes = true;
     c->root = c->key.value != NULL ? json_root(c->key.value) : NULL;
     json__allow_steps(c);
@@ -125,7 +130,7 @@ static bool note_match(void *ctx, json_ref v, const struct json_trail *trail)
     for (const struct json_trail *t = trail; t != NULL; t = t->up, m->depth++)
         bytes += JSON_STEP_HEAD_MAX + t->step.name.len;
     c->failed = !exec_take_memory(c->x, bytes + 16);
-    if (c->failed) return false;
+    if (c->failed || !exec_spend(c->x, (uint64_t)PATH_STEP * m->depth)) return false;
     uint8_t *place = arena_alloc(c->x->scratch, bytes + 1);
     m->edit.place = bytes_view(place, (size_t)(put_trail(place, trail) - place));
     c->places_bytes += bytes;
@@ -151,11 +156,10 @@ bool json__check_copies(struct exec *x, size_t bytes)
 bool json__follow(const struct json_call *c, json_found *found, void *ctx)
 {
     struct exec_meter *m = exec_meter(c->x);
-    int64_t steps = m->steps_left;
+    int64_t before = m->steps_left < 0 ? -1 : m->steps_left / PATH_STEP, steps = before;
     bool whole = json_path_select_within(&c->path, c->root, c->x->scratch, &steps,
                                          m->is_unlimited ? NULL : &m->memory, found, ctx);
-    m->steps_left = steps;
-    return whole;
+    return exec_spend(c->x, whole ? PATH_STEP * (uint64_t)(before - steps) : UINT64_MAX) && whole;
 }
 
 bool json__select(struct json_call *c)

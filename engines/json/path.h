@@ -31,6 +31,15 @@ struct json_path {
 MUST_CHECK bool json_path_read(struct json_path *path, struct bytes text, struct arena *arena,
                                struct buf *why);
 
+/* A plain path has no `..`, filter or union, so it selects no value twice. */
+bool json_path_is_plain(const struct json_path *path);
+/* True: neither selects a value that the other selects, or that lies inside such a value. */
+bool json_paths_are_apart(const struct json_path *one, const struct json_path *other);
+/* True: what a plain path selects stays as it is, whatever the command does that opens the document now (engine_opener). */
+struct exec;
+bool json_change_spares(const struct exec *opener, const struct json_path *path);
+extern _Thread_local const struct json_path *json__opening; /* The path of that command. */
+
 /* The way to a match, from its end. NULL: the root. */
 struct json_trail {
     const struct json_trail *up;

@@ -104,7 +104,7 @@ static bool equal(struct json_search *s, json_ref a, json_ref b)
 {
     size_t bytes = json_kind(a) == json_kind(b) ? json_memory(a) : 0;
     if (bytes > json_memory(b)) bytes = json_memory(b);
-    return json__spend(s, 1 + bytes / 8) && json_same(a, b, false);
+    return json__spend(s, 2 + bytes / (json_is_container(a) ? 2 : 8)) && json_same(a, b, false);
 }
 
 static bool contains(struct json_search *s, struct json_list l, json_ref v)

@@ -169,7 +169,7 @@ void json__run_get(struct exec *x)
 void json__run_mget(struct exec *x)
 {
     struct json_call c;
-    if (!json__begin(&c, x, x->argc - 1)) return;
+    if (!json__begin(&c, x, x->argc - 1) || !exec_afford_keys(x, 1, x->argc - 2)) return;
     struct printing p = {.x = x, .text.tag = MEM_EXEC, .is_list = !c.path.is_legacy};
     struct arena_mark mark = arena_mark(x->scratch);
     reply_array(x->reply, x->argc - 2);

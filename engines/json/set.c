@@ -213,6 +213,19 @@ static bool check_triples(struct exec *x, struct json_parsed *parsed)
     return true;
 }
 
+/* A triple whose path names one place is cheap. Any other may walk through its document. */
+static bool afford_triples(struct exec *x)
+{
+    struct bytes *keys = arena_alloc(x->scratch, x->argc / 3 * sizeof *keys);
+    struct json_call c;
+    uint32_t count = 0;
+    for (uint32_t i = 1; x->argc > 3 * FREE_REPEATS && i < x->argc; i += 3) {
+        if (!json__begin(&c, x, i + 1)) return false;
+        if (!c.path.is_static) keys[count++] = x->argv[i];
+    }
+    return exec_afford_repeats(x, keys, count, exec_cost_of_key, NULL);
+}
+
 /* A path whose parent is missing before the command, or after an earlier triple, is passed over. The reply is null then. */
 void json__run_mset(struct exec *x)
 {
@@ -225,7 +238,7 @@ void json__run_mset(struct exec *x)
         return;
     }
     struct json_parsed *parsed = arena_alloc(x->scratch, x->argc / 3 * sizeof *parsed);
-    if (!check_triples(x, parsed)) return;
+    if (!afford_triples(x) || !check_triples(x, parsed)) return;
     exec_meter_end(); /* The same work is done again. */
     exec_log_group_begin(x);
     for (uint32_t i = 1; ok && i < x->argc; i += 3, parsed++) {

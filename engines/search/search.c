@@ -44,38 +44,49 @@ static struct saved *begin_saved(struct engine_state *e, const struct db_key *ke
 }
 
 /* A length, one more than it is (0: no such field), and the bytes. */
+#define SPARED UINT32_MAX
 static void save_values(struct saved *s, const struct values *v, uint32_t fields)
 {
     for (uint32_t i = 0; i < fields; i++) {
         uint32_t len = v->v[i].data == NULL ? 0 : (uint32_t)v->v[i].len + 1;
+        if (v->v[i].data == document_spared.data) len = SPARED;
         buf_add(&s->values, &len, sizeof len);
         buf_add_bytes(&s->values, v->v[i]);
     }
 }
 
-static size_t load_values(const struct saved *s, size_t at, struct values *v, uint32_t fields)
+/* Returns true if a field is spared. */
+static bool load_values(const struct saved *s, size_t *at, struct values *v, uint32_t fields)
 {
+    bool spares = false;
     values_room(v, fields);
     for (uint32_t i = 0; i < fields; i++) {
         uint32_t len;
-        assert(at + sizeof len <= s->values.len);
-        memcpy(&len, s->values.data + at, sizeof len);
-        at += sizeof len;
-        v->v[i] = len == 0 ? bytes_view(NULL, 0) : bytes_view(s->values.data + at, len - 1);
-        at += len == 0 ? 0 : len - 1;
+        assert(*at + sizeof len <= s->values.len);
+        memcpy(&len, s->values.data + *at, sizeof len);
+        *at += sizeof len;
+        spares |= len == SPARED;
+        v->v[i] = len == SPARED ? document_spared
+                  : len == 0    ? bytes_view(NULL, 0)
+                                : bytes_view(s->values.data + *at, len - 1);
+        *at += v->v[i].len;
     }
-    return at;
+    return spares;
 }
 
-static void save(struct engine_state *e, const struct db_key *key, const struct record *r)
+/* `opener` is the command that is about to change the key, if that is known. */
+static void save(struct engine_state *e, const struct db_key *key, const struct record *r,
+                 const struct exec *opener)
 {
     struct saved *s = NULL;
     for (const struct covered *c = coverage_find(&e->coverage, key); c != NULL; c = c->next) {
         struct index *ix = c->index;
         if (docs_find(&ix->docs, key) == NULL) continue;
         if (s == NULL) s = begin_saved(e, key);
-        values_read(&e->was, ix->def,
-                    likely(ix->stand_ins == NULL) ? r : stand_ins_choose(ix, key, r));
+        if (!ix->def->on_json || opener == NULL || ix->stand_ins != NULL ||
+            !values_read_before(&e->was, ix->def, r, opener))
+            values_read(&e->was, ix->def,
+                        likely(ix->stand_ins == NULL) ? r : stand_ins_choose(ix, key, r));
         save_values(s, &e->was, ix->def->fields_count);
     }
 }
@@ -96,7 +107,7 @@ static bool needs_value(const struct engine_state *e, const struct db_key *key)
 
 static void before(struct engine_state *e, const struct db_key *key, const struct record *was)
 {
-    if (is_document(was)) save(e, key, was);
+    if (is_document(was)) save(e, key, was, engine_opener);
 }
 
 static void count_docs(struct engine_state *e, struct index *ix)
@@ -154,12 +165,12 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
 {
     const struct saved *s = NULL;
     size_t at = 0;
-    bool changed = false;
+    bool changed = false, is_edit = false;
     if (!is_document(c->record) && !document_is_type(c->type_before)) return;
     for (const struct covered *by = coverage_find(&e->coverage, c->key); by != NULL;
          by = by->next) {
         struct index *ix = by->index;
-        bool had = docs_find(&ix->docs, c->key) != NULL;
+        bool had = docs_find(&ix->docs, c->key) != NULL, spares = false;
         if (unlikely(ix->restore != NULL) && !had && restore_defers(ix, c->key)) continue;
         bool covered = is_document(c->record) && index_wants(ix, c->key->db, c->record);
         if (!had && !covered) continue;
@@ -167,9 +178,12 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         if (had) {
             if (s == NULL) s = find_saved(e, c->key);
             assert(s != NULL);
-            at = load_values(s, at, &e->was, ix->def->fields_count);
+            spares = load_values(s, &at, &e->was, ix->def->fields_count);
         }
-        if (covered) values_read(&e->now, ix->def, c->record);
+        if (covered && spares) values_read_touched(&e->now, &e->was, ix->def, c->record);
+        if (covered && !spares) values_read(&e->now, ix->def, c->record);
+        is_edit |= spares;
+        ix->changing = c->record != NULL ? c->record : c->was;
         ix->loads = c->now_ms == 0;
         if (unlikely(ix->stand_ins != NULL)) stand_ins_forget(ix, c->key);
         /* A document that was left out before is not counted again when it is loaded again. */
@@ -188,8 +202,8 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
     if (!changed) return;
     e->changed_docs += e->changed_docs == 0 || e->changed_key != c->key->hash;
     e->changed_key = c->key->hash;
-    /* It may be changed again while it is open. */
-    if (is_document(c->record)) save(e, c->key, c->record);
+    /* It may be changed again while it is open, but not by a command of JSON. */
+    if (is_document(c->record) && !is_edit) save(e, c->key, c->record, NULL);
 }
 
 uint64_t search_index_version(struct shard *s, uint8_t db, struct bytes name)

@@ -8,7 +8,7 @@
 #include "shard/base/murmur.h"
 
 #define DEPTH_MAX 10000
-#define ROW_STEPS 4u
+#define ROW_STEPS 8u
 #define ERR_MISSING "CMS: key does not exist"
 
 struct counts_head { /* SKETCH_CREATE has it too, with a total of 0 */

@@ -2,8 +2,10 @@
 
 #include "engines/sketch/defaults.h"
 #include "shard/base/murmur.h"
+#include "shard/exec/meter.h"
 
 #define NO_PLACE UINT64_MAX
+#define FREE_MOVES 32u
 
 static struct cuckoo *cuckoo_of(const struct sketch *s)
 {
@@ -86,9 +88,12 @@ static void swap_with_place(struct cuckoo *c, uint32_t table, struct print *p, u
 }
 
 /* Each fingerprint that is pushed out goes to its other bucket. If the last one finds no place, all moves are undone. */
-static bool push_in(struct cuckoo *c, uint32_t table, struct print p)
+static bool push_in(struct cuckoo *c, struct exec *x, uint32_t table, struct print p)
 {
     for (uint32_t move = 0; move < c->head.max_moves; move++) {
+        /* This item is finished in any case. The meter stops the command before the next one. */
+        if (x != NULL && move >= FREE_MOVES && !exec_spend(x, 4u + c->head.bucket_size / 4u))
+            x = NULL;
         swap_with_place(c, table, &p, move);
         p.hash = other_hash(p);
         uint64_t at = find_in_bucket(c, table, p.hash, 0);
@@ -117,7 +122,7 @@ enum rc cuckoo_add(struct cuckoo *c, struct exec *x, struct bytes item)
     struct print p = print_of(item);
     uint32_t tables = c->sketch.planes_count;
     sketch_will_change(&c->sketch);
-    if (!change(c, tables, p, 0, p.byte) && !push_in(c, tables - 1, p)) {
+    if (!change(c, tables, p, 0, p.byte) && !push_in(c, x, tables - 1, p)) {
         /* An effect from the WAL was accepted under the setting of its time and node. */
         if (c->head.expansion == 0 || (x != NULL && tables >= filter_defaults.cuckoo_tables_max))
             return RC_NOSPACE;

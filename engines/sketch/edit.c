@@ -6,7 +6,7 @@
 
 #define OP_BYTES_MORE 32u /* the head of an operation and its numbers */
 #define ITEM_STEPS                                                                                 \
-    4096u /* Each item may take so many, so that sketches of usual shapes take any number. */
+    1024u /* Each item may take so many, so that sketches of usual shapes take any number. */
 #define SMALL_BYTES (64u << 10)
 
 bool sketch_refuse(struct exec *x, const char *error)
@@ -17,6 +17,7 @@ bool sketch_refuse(struct exec *x, const char *error)
 
 const char *sketch_error(enum rc rc)
 {
+    if (rc == RC_AGAIN) return ERR_STEPS;
     if (rc == RC_NOMEM)
         return "OOM there is no room for a filter or sketch of this size: ask for less, or raise "
                "maxmemory or the workspace's quota";

@@ -6,6 +6,7 @@
 #include "engines/sketch/cuckoo.h"
 #include "engines/sketch/defaults.h"
 #include "engines/sketch/edit.h"
+#include "shard/exec/meter.h"
 
 #define ERR_NOT_FOUND "ERR not found"
 #define ERR_EXISTS "ERR item exists"
@@ -115,12 +116,34 @@ static bool take_insert_options(struct exec *x, enum sketch_type type, struct in
     return in->first < x->argc;
 }
 
+/* ---- steps */
+
+#define LAYER_STEPS 12u
+
+/* An item is looked for in every layer or table. A filter that grows by layers of one size may get more of them meanwhile. */
+static bool afford_items(struct exec *x, enum sketch_type type, const struct sketch *s,
+                         uint32_t items, bool adds)
+{
+    uint64_t planes = s->planes_count;
+    if (type == TYPE_CUCKOO)
+        return sketch_afford(
+            x, items, planes * (LAYER_STEPS + ((const struct cuckoo *)s)->head.bucket_size / 2u));
+    const struct bloom *b = (const struct bloom *)s;
+    const struct bloom_layer *last = &b->layers[b->chain.layers - 1];
+    if (adds && b->chain.expansion == 1 && !(b->chain.options & BLOOM_FIXED))
+        planes += items / last->capacity / 2;
+    return sketch_afford(x, items,
+                         LAYER_STEPS * (planes < SKETCH_PLANES_MAX ? planes : SKETCH_PLANES_MAX) +
+                             2 * (uint64_t)last->hashes);
+}
+
 /* ---- adding */
 
 static enum rc add_item(struct edit *e, enum sketch_type type, const struct insertion *in,
                         struct bytes item)
 {
     if (type == TYPE_BLOOM) return bloom_add((struct bloom *)e->s, e->x, item);
+    if (!in->single && !exec_spend(e->x, 0)) return RC_AGAIN;
     if (in->if_new && cuckoo_count((struct cuckoo *)e->s, item) > 0) return RC_EXISTS;
     return cuckoo_add((struct cuckoo *)e->s, e->x, item);
 }
@@ -155,6 +178,10 @@ static void insert(struct exec *x, enum sketch_type type, const struct insertion
     if (e.s == NULL && !edit_build(&e, SKETCH_CREATE,
                                    type == TYPE_BLOOM ? PAYLOAD(in->bloom) : PAYLOAD(in->cuckoo)))
         return;
+    if (!in->single && !afford_items(x, type, e.s, x->argc - in->first, true)) {
+        engine_key_put_back(x, &e.key);
+        return;
+    }
     enum rc *results = arena_alloc(x->scratch, x->argc * sizeof *results), rc = RC_OK;
     uint32_t count = 0;
     for (uint32_t i = in->first; i < x->argc; i++) {
@@ -264,6 +291,7 @@ void cf_reserve(struct exec *x)
 static void reply_members(struct exec *x, enum sketch_type type, bool single)
 {
     const struct sketch *s = sketch_look(x, type);
+    if (!single && s != NULL && !afford_items(x, type, s, x->argc - 2, false)) return;
     if (!single) reply_array(x->reply, x->argc - 2);
     for (uint32_t i = 2; i < x->argc; i++)
         reply_bool(x->reply,

@@ -1,10 +1,10 @@
 /* The commands of t-digests (TDIGEST.*). */
 #include <math.h>
-#include <stdlib.h>
 
 #include "engines/sketch/commands.h"
 #include "engines/sketch/edit.h"
 #include "engines/sketch/tdigest.h"
+#include "shard/exec/meter.h"
 
 #define ERR_TD "ERR T-Digest: "
 #define ERR_MISSING ERR_TD "key does not exist"
@@ -122,26 +122,16 @@ static bool take_merge(struct exec *x, struct merge *m)
     return true;
 }
 
-static int by_name(const void *a, const void *b)
+/* Each source moves all centroids of the result. One that is named again has to pay for that. */
+static uint64_t cost_of_source(struct exec *x, struct bytes key, const void *merge)
 {
-    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
+    const struct merge *m = merge;
+    return 4 * (exec_cost_of_key(x, key, NULL) / 32 + 6 * (uint64_t)m->compression);
 }
 
-/* Each source moves all centroids of the result. One that is named again has to pay for that. */
 static bool afford_merge(struct exec *x, const struct merge *m)
 {
-    struct bytes *names = memcpy(arena_alloc(x->scratch, m->keys * sizeof *names), x->argv + 3,
-                                 m->keys * sizeof *names);
-    uint64_t repeated = 0, largest = 0, total = 0;
-    qsort(names, m->keys, sizeof *names, by_name);
-    for (uint32_t i = 1; i < m->keys; i++)
-        repeated += bytes_equal(names[i - 1], names[i]);
-    for (uint32_t i = 0; i < m->count; i++) {
-        total += m->sources[i]->count;
-        if (m->sources[i]->count > largest) largest = m->sources[i]->count;
-    }
-    return sketch_afford(x, repeated,
-                         largest + (total < 6 * m->compression ? total : 6 * m->compression) / 2);
+    return exec_afford_repeats(x, x->argv + 3, m->keys, cost_of_source, m);
 }
 
 void td_merge(struct exec *x)
@@ -165,7 +155,7 @@ void td_merge(struct exec *x)
 static const struct tdigest *read_for_walks(struct exec *x)
 {
     const struct tdigest *t = read_digest(x, x->argv[1]);
-    return t != NULL && sketch_afford(x, x->argc - 2, t->count / 4) ? t : NULL;
+    return t != NULL && sketch_afford(x, x->argc - 2, t->count) ? t : NULL;
 }
 
 void td_min(struct exec *x)

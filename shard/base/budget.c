@@ -62,15 +62,12 @@ uint64_t budget_limit(struct memory_use use)
     return higher(limit, LIMIT_MIN_BYTES);
 }
 
-bool budget_takes_reply(size_t bytes, size_t buffer_bytes)
+/* Such a block may hold a copy of the data or of a request, or what the budget can admit. A buffer may have doubled beyond that. */
+bool budget__explains(size_t old_bytes, size_t bytes)
 {
     struct memory_use use = budget_use();
-    uint64_t process = memory_budget.process_bytes;
-    bool takes =
-        (bytes <= 2 * use.lasting || (uint64_t)memory_budget.held + bytes <= budget_limit(use)) &&
-        (process == 0 || use.lasting + use.work + buffer_bytes / 2 <= process / 16 * 15);
-    memory_budget.refusals += !takes;
-    return takes;
+    uint64_t live = use.lasting + use.work, others = live - lower(live, old_bytes);
+    return bytes / 2 <= others || bytes / 2 - others <= budget_limit(use);
 }
 
 void budget_count_as_work(int64_t bytes)
@@ -98,12 +95,37 @@ uint64_t budget_held_by(struct bytes scope)
     return (uint64_t)tenants[tenant_of(scope) % TENANTS].held;
 }
 
+static uint64_t quota_of(uint64_t tenant)
+{
+    const struct tenant *t = &tenants[tenant % TENANTS];
+    return t->quota_owner == tenant ? t->quota_bytes : 0;
+}
+
 static bool tenant_has_room(uint64_t tenant, size_t more, uint64_t node_limit)
 {
     const struct tenant *t = &tenants[tenant % TENANTS];
-    uint64_t limit = node_limit / 2, quota = t->quota_owner == tenant ? t->quota_bytes : 0;
+    uint64_t limit = node_limit / 2, quota = quota_of(tenant);
     if (quota != 0) limit = lower(limit, higher(quota, TENANT_MIN_BYTES));
     return (uint64_t)t->held + more <= limit;
+}
+
+/* ---- replies */
+
+_Thread_local uint64_t budget_reply_tenant;
+
+/* A reply may be copied once on its way, so it counts twice. */
+bool budget_takes_reply(size_t bytes, size_t buffer_bytes)
+{
+    struct memory_use use = budget_use();
+    uint64_t process = memory_budget.process_bytes, tenant = budget_reply_tenant,
+             limit = budget_limit(use), quota = quota_of(tenant);
+    bool is_of_data = bytes <= 2 * (quota != 0 ? lower(quota, use.lasting) : use.lasting);
+    bool has_room = (uint64_t)memory_budget.held + 2 * bytes <= limit &&
+                    (tenant == 0 || tenant_has_room(tenant, bytes, limit));
+    bool takes = (is_of_data || has_room) &&
+                 (process == 0 || use.lasting + use.work + buffer_bytes / 2 <= process / 16 * 15);
+    memory_budget.refusals += !takes;
+    return takes;
 }
 
 /* ---- one piece of work */

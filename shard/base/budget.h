@@ -23,6 +23,8 @@ uint64_t budget_resting_work(struct memory_use use, uint32_t shards);
 /* May a reply of `bytes` grow into a buffer of `buffer_bytes`? One that is no larger than the data it can be about always may,
  * while the process has the memory. */
 bool budget_takes_reply(size_t bytes, size_t buffer_bytes);
+/* The workspace of the command that runs on this thread, as in struct work_memory. Its share bounds the reply too. */
+extern _Thread_local uint64_t budget_reply_tenant;
 /* Counts bytes of a lasting tag as work, or with a negative number as lasting again: uncommitted values. */
 void budget_count_as_work(int64_t bytes);
 

@@ -25,6 +25,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/compact.h"
+#include "shard/base/log.h"
 #include "shard/base/mem_priv.h"
 #include "shard/base/thread.h"
 
@@ -43,6 +44,7 @@ _Thread_local bool mem__is_thrifty;
 #define DENSE_IN_A_ROW 32u
 static _Thread_local uint8_t dense_answers[64];
 
+#define UNCHECKED_BYTES_MAX (8u << 20)
 #define HEAP_SLAB_BYTES_MAX 14336u /* A larger block has pages of its own. */
 
 static uint8_t *dense_answers_of(size_t bytes)
@@ -446,8 +448,27 @@ static USES_THREAD_COUNTERS void *zalloc_raw(enum mem_tag tag, size_t bytes)
     return count_new(tag, heap_zalloc(bytes + (bytes == 0)), mem__class_bytes(bytes));
 }
 
+/* A size that a client chose must go to mem_try_…, or be admitted by the work budget first. The WAL bounds its own buffers. */
+static COLD void check_large(enum mem_tag tag, size_t old_bytes, size_t bytes)
+{
+    static atomic_bool has_warned;
+    if (tag == MEM_JOURNAL || budget__explains(old_bytes, bytes)) return;
+    if (!atomic_exchange(&has_warned, true))
+        log_warning("memory",
+                    "a block of %zu bytes (%s) was allocated outside the work budget. This is a "
+                    "bug: please report it, with the output of SLOWLOG GET",
+                    bytes, mem_tag_name(tag));
+    assert_slow(!"the size is within the budget");
+}
+
+static inline void check_size(enum mem_tag tag, size_t old_bytes, size_t bytes)
+{
+    if (unlikely(bytes > UNCHECKED_BYTES_MAX)) check_large(tag, old_bytes, bytes);
+}
+
 void *mem_alloc(enum mem_tag tag, size_t bytes)
 {
+    check_size(tag, 0, bytes);
     void *p = mem__alloc(tag, bytes);
     if (unlikely(p == NULL)) mem_die(bytes);
     return p;
@@ -455,6 +476,7 @@ void *mem_alloc(enum mem_tag tag, size_t bytes)
 
 void *mem_zalloc(enum mem_tag tag, size_t bytes)
 {
+    check_size(tag, 0, bytes);
     void *p = zalloc_raw(tag, bytes);
     if (unlikely(p == NULL)) mem_die(bytes);
     return p;
@@ -477,6 +499,7 @@ USES_THREAD_COUNTERS void *mem_alloc_aligned(enum mem_tag tag, size_t align, siz
     assert(align >= sizeof(void *));
     assert((align & (align - 1)) == 0);
     assert(bytes > 0);
+    check_size(tag, 0, bytes);
     void *p = heap_alloc_aligned(align, bytes);
     if (unlikely(p == NULL)) mem_die(bytes);
     mem__count(tag, (int64_t)heap_good_size_aligned(align, bytes));
@@ -502,6 +525,7 @@ static USES_THREAD_COUNTERS void *resize_raw(enum mem_tag tag, void *p, size_t o
 
 void *mem_resize(enum mem_tag tag, void *p, size_t old_bytes, size_t new_bytes)
 {
+    check_size(tag, old_bytes, new_bytes);
     void *moved = resize_raw(tag, p, old_bytes, new_bytes);
     if (unlikely(moved == NULL)) mem_die(new_bytes);
     return moved;

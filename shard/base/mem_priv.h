@@ -63,6 +63,8 @@ MUST_CHECK void *mem__alloc(enum mem_tag tag, size_t bytes);
 /* What mem_begin_moves() was told, and whether mem_move() would look at that block. `p` is not read. */
 extern _Thread_local bool mem__is_thrifty;
 bool mem__may_move(const void *p, size_t bytes);
+/* May a block grow to this size in an allocator that aborts? Defined in budget.c. */
+bool budget__explains(size_t old_bytes, size_t bytes);
 /* Gives back what the slab set of this thread keeps spare. */
 void slab__purge(void);
 

@@ -5,6 +5,7 @@
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/store.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/meter.h"
 #include "shard/types/str.h"
 
 /* ---- one bit */
@@ -191,7 +192,7 @@ static void run_bitop(struct exec *x)
     uint32_t count = x->argc - 3;
     size_t longest;
     const struct op *op = read_op(x, count);
-    if (op == NULL) return;
+    if (op == NULL || !exec_afford_keys(x, 3, count)) return;
     const struct bytes *from = read_sources(x, count, &longest);
     if (from == NULL) return;
     if (longest == 0) {

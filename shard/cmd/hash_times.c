@@ -3,6 +3,7 @@
  * HPEXPIREAT with the time in milliseconds, for the fields that got one. */
 #include "shard/cmd/cmd.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/meter.h"
 #include "shard/exec/tap.h"
 #include "shard/types/hash.h"
 
@@ -418,6 +419,14 @@ static void run_hgetdel(struct exec *x)
 }
 
 /* Without memory a field keeps the time that it has: its value was asked for. */
+static uint64_t cost_of_field(struct exec *x, struct bytes field, const void *record)
+{
+    char tmp[NUM_I64_TEXT_MAX];
+    struct bytes value;
+    (void)x;
+    return record != NULL && hash_get(record, field, tmp, &value) ? COPY_STEPS(value.len) : 0;
+}
+
 static void run_hgetex(struct exec *x)
 {
     static const struct form form = {
@@ -429,7 +438,9 @@ static void run_hgetex(struct exec *x)
         .both = "ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified"};
     struct fields f = {.time_ms = -1};
     struct done d = {.x = x};
-    if (!exec_open_fields(x, &d.c) || !parse(x, &form, &f)) return;
+    if (!exec_open_fields(x, &d.c) || !parse(x, &form, &f) ||
+        !exec_afford_repeats(x, x->argv + f.first, f.count, cost_of_field, d.c.e.record))
+        return;
     bool past = is_past(x, f.time_ms);
     begin(&d, &f);
     reply_array(x->reply, f.count);

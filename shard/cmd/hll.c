@@ -4,6 +4,7 @@
 #include <stdio.h>
 
 #include "shard/cmd/cmd.h"
+#include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
 #include "shard/types/str.h"
 
@@ -135,6 +136,7 @@ static void run_pfadd(struct exec *x)
 /* All of argv[first …] as one: NULL: replied. */
 static uint8_t *merge_all(struct exec *x, uint32_t first, bool *any_dense)
 {
+    if (!exec_afford_keys(x, first, x->argc - first)) return NULL;
     uint8_t *registers = arena_alloc(x->scratch, HLL_REGISTERS);
     memset(registers, 0, HLL_REGISTERS);
     for (uint32_t i = first; i < x->argc; i++) {

@@ -207,7 +207,8 @@ void string_run_lcs(struct exec *x)
     l.b = b == NULL ? bytes_view("", 0) : str_view(b, tmp_b);
     lcs_plan(&l);
     uint64_t cells = ((uint64_t)l.a.len + 1) * ((uint64_t)l.b.len + 1);
-    if (cells > UINT32_MAX) { /* Redis has these words for its own, lower limit. */
+    /* Redis has these words for its own limit, which is the one of a workspace here. */
+    if (cells > (x->access & ACCESS_SCOPED ? x->string_bytes_max / 4 : UINT32_MAX)) {
         reply_error(x->reply,
                     "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");
         return;

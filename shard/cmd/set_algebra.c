@@ -5,12 +5,14 @@
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/store.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/meter.h"
 
 enum op { INTER, UNION, DIFF };
 
 /* NULL: replied. The sets of argv[first …], absent ones NULL. They stay valid until the first change. */
 static const struct record **read_sets(struct exec *x, uint32_t first, uint32_t count)
 {
+    if (!exec_afford_keys(x, first, count)) return NULL;
     const struct record **sets = arena_alloc(x->scratch, count * sizeof(struct record *));
     for (uint32_t i = 0; i < count; i++) {
         struct record *r;

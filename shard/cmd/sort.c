@@ -7,6 +7,7 @@
 
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/store.h"
+#include "shard/exec/meter.h"
 #include "shard/types/hash.h"
 #include "shard/types/list.h"
 #include "shard/types/set.h"
@@ -24,6 +25,10 @@ struct sort {
     uint32_t store_arg;
     struct sort_ahead *ahead; /* NULL unless this is a look ahead. */
 };
+
+#define FREE_GETS 32u
+#define FREE_PATTERN_BYTES 4096u
+#define GET_STEPS 24u
 
 struct item {
     struct bytes element;
@@ -182,8 +187,10 @@ static bool value_of(const struct sort *s, struct bytes pattern, struct bytes el
     *out = element;
     if (bytes_equal(pattern, BYTES_LIT("#"))) return true;
     if (!is_pattern(pattern)) return false;
+    struct arena_mark mark = arena_mark(x->scratch);
     struct bytes name = name_of(x, pattern, element, &field);
     const struct record *r = s->ahead != NULL ? s->ahead->peek(s->ahead, name) : exec_read(x, name);
+    if (s->ahead == NULL && x->events == NULL) arena_rewind(x->scratch, mark);
     if (r == NULL) return false;
     if (field.data != NULL)
         return record_type(r) == VALUE_HASH && hash_get(r, field, tmp, out) &&
@@ -401,18 +408,30 @@ static struct record *build(struct bytes key, const struct sink *from)
     return fresh;
 }
 
+/* GET can name one large value for every element, so the new list counts as work while it is made. */
+static bool has_room_for(struct exec *x, const struct sink *kept)
+{
+    size_t bytes = 0;
+    for (uint64_t i = 0; i < kept->count; i++)
+        bytes += kept->kept[i].len;
+    if (exec_take_memory(x, bytes)) return true;
+    reply_error(x->reply, ERR_BUDGET);
+    return false;
+}
+
 static void answer(const struct sort *s, const struct items *items)
 {
     struct exec *x = s->x;
     struct sink to = {.x = x};
     uint64_t count = items->count * (s->gets > 0 ? s->gets : 1);
+    x->reply->may_refuse = s->store_arg == 0;
     if (s->store_arg == 0)
         reply_array(x->reply, (int64_t)count);
     else
         to.kept = arena_alloc(x->scratch, (count + 1) * sizeof *to.kept);
     for (uint64_t i = 0; i < items->count; i++)
         put_item(s, &to, &items->at[i]);
-    if (s->store_arg == 0) return;
+    if (s->store_arg == 0 || (s->gets > 0 && !has_room_for(x, &to))) return;
     struct bytes key = x->argv[s->store_arg];
     exec_build_for(x, key); /* only now: reading other keys led elsewhere */
     store_result(x, key, build(key, &to), NOTIFY_LIST, "sortstore");
@@ -434,6 +453,21 @@ static void give_set_an_order(struct sort *s, const struct record *r)
     s->by = bytes_view(NULL, 0);
 }
 
+/* Each pattern makes a name for each element. Returns the steps beyond those of a few patterns of usual length. */
+static uint64_t pattern_steps(const struct sort *s, const struct record *r)
+{
+    uint64_t bytes = s->by.len, first, len = r != NULL ? value_len(r) : 0;
+    for (uint32_t n = 0, i = s->first_get; n < s->gets; n++, i++) {
+        i = next_get(s->x, i);
+        bytes += s->x->argv[i].len;
+    }
+    uint64_t steps =
+        bytes > FREE_PATTERN_BYTES ? COPY_STEPS(len * (bytes - FREE_PATTERN_BYTES)) : 0;
+    if (r == NULL || s->gets <= FREE_GETS) return steps;
+    return steps + (s->gets - FREE_GETS) *
+                       (GET_STEPS * window(s, len, &first) + COPY_STEPS(value_bytes(r)) / 16);
+}
+
 static void sort(struct exec *x, bool stores)
 {
     struct sort s = {.x = x, .count = -1};
@@ -441,6 +475,10 @@ static void sort(struct exec *x, bool stores)
     const struct record *r = exec_read(x, x->argv[1]);
     if (!is_sortable(r)) {
         reply_error(x->reply, ERR_WRONGTYPE);
+        return;
+    }
+    if (!exec_spend(x, pattern_steps(&s, r))) {
+        reply_error(x->reply, ERR_STEPS);
         return;
     }
     struct items items = {.x = x};
@@ -466,6 +504,7 @@ static void look_ahead(struct sort *s, const struct record *r)
 {
     struct items items = {.x = s->x};
     uint64_t first;
+    if (pattern_steps(s, r) > EXEC_STEPS) return;
     give_set_an_order(s, r);
     take(s, &items, r);
     if (!s->as_they_come && !weigh(s, &items)) return;

@@ -3,6 +3,7 @@
 #include "shard/cmd/stream_args.h"
 #include "shard/cmd/stream_deliver.h"
 #include "shard/exec/log_stream.h"
+#include "shard/exec/meter.h"
 
 struct claim {
     struct exec *x;
@@ -224,6 +225,35 @@ static void replay_claims(struct exec *x)
     exec_log_same(x, &k.c);
 }
 
+static uint64_t cost_of_entry(struct exec *x, struct bytes id_bytes, const void *stream)
+{
+    char field_tmp[NUM_I64_TEXT_MAX], value_tmp[NUM_I64_TEXT_MAX];
+    struct bytes field, value;
+    struct stream_id id;
+    struct stream_iter it;
+    uint64_t bytes = 0;
+    (void)x;
+    memcpy(&id, id_bytes.data, sizeof id);
+    stream_iter_start(stream, id, id, false, &it);
+    for (uint64_t left = stream_iter_next(&it) ? it.pairs : 0; left > 0; left--) {
+        stream_iter_pair(&it, field_tmp, value_tmp, &field, &value);
+        bytes += 16 + field.len + value.len;
+    }
+    return COPY_STEPS(bytes);
+}
+
+/* An entry is replied as often as it is named. */
+static bool afford_ids(const struct claim *k, const struct claim_options *o)
+{
+    if (k->ids_only || o->count <= FREE_REPEATS) return true;
+    struct db_key key = exec_key(k->x, k->x->argv[1]);
+    struct bytes *names = arena_alloc(k->x->scratch, o->count * sizeof *names);
+    for (uint32_t i = 0; i < o->count; i++)
+        names[i] = bytes_view(&o->ids[i], sizeof *o->ids);
+    return exec_afford_repeats(k->x, names, o->count, cost_of_entry,
+                               stream_of(exec_peek(k->x, &key)));
+}
+
 static void run_xclaim(struct exec *x)
 {
     struct claim k = {.x = x, .when_ms = -1, .deliveries = -1};
@@ -233,7 +263,7 @@ static void run_xclaim(struct exec *x)
         return;
     }
     if (!find_group(&k) || !read_min_idle(&k, "ERR Invalid min-idle-time argument for XCLAIM") ||
-        !read_claim(&k, &o) || !begin(&k, o.count))
+        !read_claim(&k, &o) || !afford_ids(&k, &o) || !begin(&k, o.count))
         return;
     advance_group(&k, o.last);
     for (uint32_t i = 0; i < o.count; i++)

@@ -8,6 +8,7 @@
 #include "shard/cmd/stream_deliver.h"
 #include "shard/db/cold.h"
 #include "shard/exec/log_stream.h"
+#include "shard/exec/meter.h"
 
 struct reading {
     uint32_t first, keys; /* argv of the first key; as many IDs stand behind them */
@@ -224,7 +225,7 @@ static void run_xread(struct exec *x)
 {
     struct reading a = {.idle = -1};
     uint32_t serving;
-    if (!parse(x, &a)) return;
+    if (!parse(x, &a) || !exec_afford_keys(x, a.first, a.keys)) return;
     struct source *s = arena_alloc(x->scratch, a.keys * sizeof *s);
     if (!find_sources(x, &a, s, &serving)) return;
     if (serving == 0) {
@@ -403,7 +404,7 @@ static void run_xreadgroup(struct exec *x)
         stream_redeliver(x);
         return;
     }
-    if (!parse(x, &a)) return;
+    if (!parse(x, &a) || !exec_afford_keys(x, a.first, a.keys)) return;
     struct source *s = arena_alloc(x->scratch, a.keys * sizeof *s);
     if (!find_group_sources(x, &a, s, &serving)) return;
     bool several = a.until - a.from > 1 || a.idle >= 0 || s[a.from].consumer == NULL;

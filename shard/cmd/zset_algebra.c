@@ -8,6 +8,7 @@
 #include "shard/cmd/store.h"
 #include "shard/cmd/zset_reply.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/meter.h"
 #include "shard/types/set_algebra.h"
 
 enum op { UNION, INTER, DIFF };
@@ -58,6 +59,7 @@ static bool parse_count(struct exec *x, uint32_t at, uint32_t *count_out)
 /* argv[at …]. False: replied. What is read stays valid until the first change. */
 static bool read_sources(struct exec *x, uint32_t at, struct query *q)
 {
+    if (!exec_afford_keys(x, at, q->count)) return false;
     q->sources = arena_alloc(x->scratch, q->count * sizeof *q->sources);
     for (uint32_t i = 0; i < q->count; i++) {
         const struct record *r = exec_read(x, x->argv[at + i]);

@@ -1,6 +1,13 @@
 /* The meter of the command that runs on this thread. It is the thread's, because a command may change shards and is copied. */
 #include "shard/exec/meter.h"
 
+#include <stdlib.h>
+
+#include "shard/types/engine_value.h"
+#include "shard/types/value.h"
+
+#define ELEMENT_STEPS 24u
+
 _Thread_local struct exec_meter exec__meter;
 
 struct exec_meter *exec_meter(const struct exec *x)
@@ -12,7 +19,9 @@ struct exec_meter *exec_meter(const struct exec *x)
     *m = (struct exec_meter){.steps_left = is_logged ? INT64_MAX / 2 : EXEC_STEPS,
                              .is_open = !is_logged,
                              .is_unlimited = is_logged};
-    if (has_key) m->memory = work_memory_for(x->argv[x->spec->keys.first]);
+    if (has_key || x->spec->find_keys != NULL)
+        m->memory = work_memory_for(has_key ? x->argv[x->spec->keys.first] : x->key.name);
+    if (!is_logged) budget_reply_tenant = m->memory.tenant;
     return m;
 }
 
@@ -34,8 +43,47 @@ bool exec_take_memory(struct exec *x, size_t bytes)
     return true;
 }
 
+static int by_name(const void *a, const void *b)
+{
+    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
+}
+
+bool exec_afford_repeats(struct exec *x, const struct bytes *names, uint32_t count, exec_cost *cost,
+                         const void *ctx)
+{
+    if (count <= FREE_REPEATS) return true;
+    size_t bytes = count * sizeof *names;
+    struct bytes *sorted = memcpy(arena_alloc(x->scratch, bytes), names, bytes);
+    qsort(sorted, count, sizeof *sorted, by_name);
+    for (uint32_t i = 0, end = 0; i < count; i = end) {
+        while (end < count && bytes_equal(sorted[i], sorted[end]))
+            end++;
+        if (end - i <= FREE_REPEATS || exec_spend(x, (end - i) * cost(x, sorted[i], ctx))) continue;
+        reply_error(x->reply, ERR_STEPS);
+        return false;
+    }
+    return true;
+}
+
+uint64_t exec_cost_of_key(struct exec *x, struct bytes name, const void *unused)
+{
+    struct db_key key = exec_key(x, name);
+    const struct record *r = exec_peek(x, &key);
+    (void)unused;
+    if (r == NULL) return 0;
+    if (record_is_engine(r)) return 2 * value_bytes(r);
+    return COPY_STEPS(value_bytes(r)) +
+           (record_type(r) == VALUE_STRING ? 0 : ELEMENT_STEPS * value_len(r));
+}
+
+bool exec_afford_keys(struct exec *x, uint32_t first, uint32_t count)
+{
+    return exec_afford_repeats(x, x->argv + first, count, exec_cost_of_key, NULL);
+}
+
 void exec__meter_close(void)
 {
+    budget_reply_tenant = 0;
     work_memory_release(&exec__meter.memory);
     exec__meter.is_open = false;
 }

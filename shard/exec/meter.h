@@ -22,6 +22,18 @@ struct exec_meter *exec_meter(const struct exec *x);
 MUST_CHECK bool exec_spend(struct exec *x, uint64_t steps);
 MUST_CHECK bool exec_take_memory(struct exec *x, size_t bytes);
 
+/* For a command that works through a value each time that it is named: it pays for the repeats. `cost` gives the steps for one of the
+ * `count` names. Call these two before the first change. False: ERR_STEPS was replied. */
+typedef uint64_t exec_cost(struct exec *x, struct bytes name, const void *ctx);
+exec_cost exec_cost_of_key;
+#define FREE_REPEATS 8u
+MUST_CHECK bool exec_afford_repeats(struct exec *x, const struct bytes *names, uint32_t count,
+                                    exec_cost *cost, const void *ctx);
+/* The same for the keys from argv[first] on. */
+MUST_CHECK bool exec_afford_keys(struct exec *x, uint32_t first, uint32_t count);
+/* The steps of copying so many bytes into fresh memory. */
+#define COPY_STEPS(bytes) ((uint64_t)(bytes) / 2)
+
 /* The caller of a command's run() calls this afterwards. */
 extern _Thread_local struct exec_meter exec__meter;
 void exec__meter_close(void);

@@ -169,6 +169,7 @@ HOT_INLINE void run_request(struct shard *s, const struct request *rq, struct re
     /* The previous command may have changed the setting within this iteration. */
     x->string_bytes_max = atomic_load_explicit(&s->shared->string_bytes_max, memory_order_relaxed);
     reply->may_refuse = spec->flags & CMD_READONLY;
+    if (unlikely(rq->access & ACCESS_SCOPED)) (void)exec_meter(x); /* It charges the reply too. */
     spec->run(x);
     exec_meter_end();
     reply->may_refuse = false;

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from moonlib.cluster import start_cluster
-from moonlib.server import moon_binary, start_moon
+from moonlib.server import StartFailed, free_port, moon_binary, start_moon
 from moonlib.together import until
 from moonlib.watch import cpu_seconds
 from moonlib.workspaces import Workspace, refusal
@@ -28,6 +28,10 @@ def seconds_of(client, commands):
     before = cpu_seconds(client)
     client.pipeline(commands)
     return cpu_seconds(client) - before
+
+
+def files_with(text, folder):
+    return [path for path in Path(folder).rglob("*") if path.is_file() and text in path.read_bytes()]
 
 
 def moonctl(*words):
@@ -65,6 +69,15 @@ def test_a_reply_of_labels_is_within_the_budget():
         assert len(c.call("TS.MGET", "FILTER", "a=b")) == 300
 
 
+def test_a_reply_is_within_the_share_of_its_tenant():
+    with start_moon(shards=2) as node, node.client() as admin, Workspace(node, "BYTES", "1mb").client() as c:
+        admin.call("SETRANGE", "large", 50 << 20, "x")
+        c.pipeline([("SET", "k", "v" * 100_000), ("RPUSH", "l", *["k"] * 500)])
+        for request in [("MGET", *["k"] * 500), ("SORT", "l", "BY", "none", "GET", "*"), ("SORT", "l", "BY", "none", "GET", "*", "STORE", "to")]:
+            assert refusal(c, *request).startswith("OOM")
+        assert len(c.call("MGET", *["k"] * 100)) == 100
+
+
 def test_a_queue_of_multi_is_within_the_budget():
     with start_moon(args=["--maxmemory-work", "4mb"]) as node, node.client() as c:
         c.call("HIMPORT", "PREPARE", "wide", "f" * 200_000)
@@ -100,13 +113,43 @@ def test_hashes_of_passwords_are_private_and_encrypted_in_backups(tmp_path):
     with start_cluster(1, appendonly="yes", args=["--encryption-at-rest", "aes-256-gcm", "--encryption-key-file", key]) as cluster:
         node = cluster.nodes[0]
         node.call("ACL", "SETUSER", "ann", "on", ">sesame", "+@all")
-        holders = [path for path in Path(node.folder).rglob("*") if path.is_file() and hashed in path.read_bytes()]
-        assert holders and all(stat.S_IMODE(path.stat().st_mode) == 0o600 for path in holders)
+        assert not files_with(hashed, node.folder)
+        node.call("ACL", "SETUSER", "default", "-backup.seal")
+        refused = moonctl("backup", "create", tmp_path / "b", "-p", node.port)
+        assert refused.returncode != 0 and b"+backup.seal" in refused.stderr
+        node.call("ACL", "SETUSER", "default", "+backup.seal")
         assert moonctl("backup", "create", tmp_path / "b", "-p", node.port).returncode == 0
-    assert not any(hashed in path.read_bytes() for path in (tmp_path / "b").rglob("*") if path.is_file())
+    assert not files_with(hashed, tmp_path / "b")
     with start_moon() as target, target.client() as c:
         assert moonctl("restore", tmp_path / "b", "-p", target.port, "--key-file", key).returncode == 0
         c.call("AUTH", "ann", "sesame")
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("has_snapshot", [False, pytest.param(True, marks=pytest.mark.full)])
+def test_the_raft_log_follows_the_key(tmp_path, has_snapshot):
+    """Encryption is turned on, the key is rotated, and encryption is turned off."""
+    key, folder, port, hashed = tmp_path / "key", tmp_path / "node", free_port(), hashlib.sha256(b"sesame").hexdigest().encode()
+    old, new = secrets.token_hex(32), secrets.token_hex(32)
+    folder.mkdir()
+
+    def start(cipher, *keys):
+        key.write_text("\n".join(keys))
+        return start_moon(folder=folder, port=port, args=["--cluster-enabled", "yes", "--save", "", "--encryption-at-rest", cipher, "--encryption-key-file", key])
+    with start("off", old) as node, node.client() as c:
+        c.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        c.call("ACL", "SETUSER", "ann", "on", ">sesame", "+@all")
+        until(lambda: c.call("ACL", "SETUSER", "busy", "reset", "~" + secrets.token_hex(9)) and (not has_snapshot or list(folder.glob("raft/snap-*"))), seconds=600)
+    assert {stat.S_IMODE(path.stat().st_mode) for path in files_with(hashed, folder)} == {0o600}
+    for turn, (cipher, *keys) in enumerate([("aes-256-gcm", old), ("aes-256-gcm", new, old), ("aes-256-gcm", new), ("off", new), ("off", old)]):
+        with start(cipher, *keys) as node, node.client() as c:
+            c.call("ACL", "SETUSER", f"user{turn}")
+            c.call("AUTH", "ann", "sesame")
+            assert len(c.call("ACL", "USERS")) == turn + 4
+        assert bool(files_with(hashed, folder)) == (cipher == "off")
+        if turn == 2:
+            with pytest.raises(StartFailed, match="encryption-key-file"):
+                start(cipher, old)
 
 
 def test_a_dump_or_copy_does_not_bring_a_rule_back():
@@ -164,6 +207,15 @@ def test_a_tenant_has_a_share_of_the_definitions():
 
 @pytest.mark.parametrize("prepare, command", [
     ([("TOPK.RESERVE", "k", 1, 1, 5000, 0.999999)], ("TOPK.INCRBY", "k", "a", 100000, "b", 100000)),
+    *[([("SADD", "k", *range(5000))], (name, *first, *["k"] * 500)) for name, *first in [("SUNIONSTORE", "to"), ("ZUNION", 500), ("SINTERCARD", 500)]],
+    ([("SET", "k", "v" * 100_000)], ("BITOP", "AND", "to", *["k"] * 500)),
+    ([("JSON.SET", "k", "$", str([0] * 9000))], ("JSON.MGET", *["k"] * 500, "$")),
+    ([("JSON.SET", "k", "$", str([0] * 9000))], ("JSON.MSET", *["k", "$[?(@ > 0)]", 1] * 500)),
+    ([("HSET", "k", "f", "v" * 100_000)], ("HGETEX", "k", "EX", 9, "FIELDS", 500, *["f"] * 500)),
+    ([("RPUSH", "k", *range(5000))], ("SORT", "k", *["GET", "#"] * 500)),
+    ([("XADD", "k", 1, "f", "v" * 100_000), ("XGROUP", "CREATE", "k", "g", 0)], ("XCLAIM", "k", "g", "ann", 0, *["1", "1-0"] * 250, "FORCE")),
+    ([("XADD", "k", 1, "f", "v" * 100_000), ("XGROUP", "CREATE", "k", "g", 0)], ("XREADGROUP", "GROUP", "g", "ann", "STREAMS", *["k"] * 500, ">", *[0] * 499)),
+    ([("BF.RESERVE", "k", 0.01, 1, "EXPANSION", 1)], ("BF.MADD", "k", *range(5000))),
     ([("TOPK.RESERVE", "k", 500000)], ("TOPK.QUERY", "k", *range(2000))),
     ([("CMS.INITBYDIM", "k", 2, 10000)], ("CMS.QUERY", "k", *range(5000))),
     ([("TDIGEST.CREATE", "k", "COMPRESSION", 10000), ("TDIGEST.ADD", "k", *range(30000))], ("TDIGEST.MERGE", "m", 2000, *["k"] * 2000)),

@@ -6,6 +6,8 @@ import struct
 import pytest
 
 from moonlib.server import start_moon
+from moonlib.together import until
+from moonlib.watch import cpu_seconds
 from moonlib.workspaces import refusal
 
 SCHEMA = ("SCHEMA $.t AS t TEXT $.g AS g TAG $.n AS n NUMERIC SORTABLE $.b AS b TAG $.items[*].p AS p NUMERIC $.items[*].c AS c TAG "
@@ -79,6 +81,37 @@ def test_the_past_of_documents_is_searched(c):
     c.call("JSON.MERGE", "p:1", "$", '{"t":"sea"}')
     assert decoded(c.call("FT.SEARCH", "past", "sky exists($.v)", "AS_OF", then)) == [1, "p:1", ["$", SECOND]]
     c.call("FT.DROPINDEX", "past")
+
+
+def test_a_change_reads_only_the_fields_that_it_touches(c):
+    c.call("JSON.SET", "d:1", "$.t", json.dumps([f"word{i}" for i in range(20000)]))
+    before = cpu_seconds(c)
+    c.pipeline([("JSON.NUMINCRBY", "d:1", path, 1) for path in ("$.f", "$.n[0]", "$.items[1].p") for _ in range(200)])
+    assert cpu_seconds(c) - before < 0.2
+    assert keys(c, "word7 @n:[203 203] @p:[209 209]") == ["d:1"]
+
+
+def test_partial_changes_leave_the_index_as_a_new_one(node, c):
+    rng = random.Random(2)
+    paths = ["$.t", "$.g", "$.g[0]", "$.n", "$.n[*]", "$.items", "$.items[0]", "$.items[*].p", "$.items[0].c", "$..p", "$.o.z", "$.v", "$.s", "$.lang", "$.*"]
+    values = ['"sky"', '"running"', '["c","x"]', "7", "7", "[1,2]", "null", '{"p":7,"c":"x"}', '"german"']
+    schema = ["ON", "JSON", "LANGUAGE_FIELD", "$.lang", "FILTER", "@z!=7", *SCHEMA, "$.o.z", "AS", "z", "NUMERIC", "INDEXMISSING", "$.g", "AS", "m", "TAG", "INDEXMISSING"]
+    queries = ["*", "sky", "run", "@g:{c}", "@n:[7 7]", "@p:[7 9]", "@c:{x}", "@s:{sky}", "ismissing(@z)", "ismissing(@m)"]
+
+    def found(client, index):
+        return [sorted(hits[1:]) for hits in client.pipeline([("FT.SEARCH", index, query, "NOCONTENT", "LIMIT", 0, 99, "DIALECT", 2) for query in queries])]
+    with start_moon(args=["--replicaof", "127.0.0.1", node.port]) as replica, replica.client() as copy:
+        c.call("FT.CREATE", "old", *schema)
+        for _ in range(15):
+            c.pipeline([("JSON.SET", f"d:{i}", "$", FIRST) for i in range(30) if rng.random() < 0.6])
+            c.pipeline([(name, f"d:{rng.randrange(30)}", rng.choice(paths), *[rng.choice(values)] * (name not in ("JSON.DEL", "JSON.ARRPOP")))
+                        for name in rng.choices(["JSON.SET", "JSON.MSET", "JSON.MERGE", "JSON.DEL", "JSON.ARRAPPEND", "JSON.ARRPOP", "JSON.NUMINCRBY"], k=60)])
+            c.call("FT.CREATE", "new", *schema)
+            assert found(c, "old") == found(c, "new")
+            c.call("FT.DROPINDEX", "new")
+            until(lambda: c.call("WAIT", 1, 1000))
+            assert found(copy, "old") == found(c, "old")
+        c.call("FT.DROPINDEX", "old")
 
 
 def test_several_values_follow_changes(c):

@@ -2,6 +2,7 @@
 
 #include <math.h>
 
+#include "engines/search/index/document.h"
 #include "engines/temporal/temporal.h"
 #include "shard/base/limits.h"
 
@@ -601,7 +602,10 @@ struct definition *definition_new(uint8_t db, uint64_t version, const struct byt
     d->name = d->argv[0];
     d->scope = scope_of(d->name);
     d->options = (struct args){.v = d->argv + 1, .count = argc - 1};
-    if (read_all(d, why)) return d;
+    if (read_all(d, why)) {
+        d->json_overlap = document_overlap(d);
+        return d;
+    }
     definition_free(d);
     return NULL;
 }

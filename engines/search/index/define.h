@@ -66,8 +66,10 @@ struct definition {
     struct field *fields;
     uint32_t fields_count, fields_cap, texts_count;
     uint32_t missing_count; /* The fields with a missing_bit. */
-    uint32_t named_count;   /* The fields that are not hidden. */
-    struct bytes *argv;     /* the name, then the options */
+    /* How many fields can select one JSON value. 0: a path is not plain, or that is too many. */
+    uint32_t json_overlap;
+    uint32_t named_count; /* The fields that are not hidden. */
+    struct bytes *argv;   /* the name, then the options */
     uint32_t argc;
     uint8_t *text; /* their bytes */
     size_t text_bytes;

@@ -16,11 +16,12 @@
 #define FIELD_BYTES_MIN (64u << 10)
 #define FIELD_COPIES_MAX 4u
 #define DOCUMENT_FIELDS_WORTH 4u
+#define TEXT_PER_BYTE 8u /* A plain path selects no more for each byte of a document's memory. */
 #define SHOWN_FIELDS_WORTH 16u
 
 static const struct bytes absent;
-static const uint8_t misfit_mark[1];
-const struct bytes document_misfit = {misfit_mark, 0};
+static const uint8_t marks[2];
+const struct bytes document_misfit = {&marks[0], 0}, document_spared = {&marks[1], 0};
 
 bool document_is_type(enum value_type type)
 {
@@ -181,6 +182,46 @@ void document_fields(const struct definition *d, const struct record *r, struct 
         is_full =
             is_too_much(bytes += out[i].len, DOCUMENT_FIELDS_WORTH, json_of_record(r), &content);
     }
+}
+
+/* Fields may be read one by one only if no change of one can make another too much. */
+uint32_t document_overlap(const struct definition *d)
+{
+    uint32_t most = 0;
+    for (uint32_t i = 0; i < d->fields_count; i++)
+        if (d->fields[i].json == NULL || !json_path_is_plain(d->fields[i].json)) return 0;
+    for (uint32_t i = 0; i < d->fields_count && most <= DOCUMENT_FIELDS_WORTH; i++) {
+        uint32_t count = 0;
+        for (uint32_t k = 0; k < d->fields_count; k++)
+            count += !json_paths_are_apart(d->fields[i].json, d->fields[k].json);
+        if (count > most) most = count;
+    }
+    return most <= DOCUMENT_FIELDS_WORTH ? most : 0;
+}
+
+bool document_touched_fields(const struct definition *d, const struct record *r,
+                             const struct exec *opener, struct arena *arena, struct bytes *out)
+{
+    json_ref root = json_of_record(r);
+    bool spares = false;
+    if (root == NULL || d->json_overlap == 0 ||
+        json_memory(root) > JSON_BYTES_MAX / TEXT_PER_BYTE / d->json_overlap)
+        return false;
+    for (uint32_t i = 0; i < d->fields_count; i++) {
+        const struct field *f = &d->fields[i];
+        bool is_spared = !f->is_hidden && json_change_spares(opener, f->json);
+        /* A new text gives the document a new number, under which all fields are indexed again. */
+        if (!is_spared && f->kind == FIELD_TEXT && !json_change_spares(opener, f->json))
+            return false;
+        out[i] = is_spared ? document_spared : absent;
+        spares |= is_spared;
+    }
+    if (d->language_field.data != NULL &&
+        !json_change_spares(opener, d->fields[d->named_count].json))
+        return false;
+    for (uint32_t i = 0; spares && i < d->fields_count; i++)
+        if (out[i].data == NULL) out[i] = document_field(&d->fields[i], r, arena);
+    return spares;
 }
 
 struct bytes document_vector(const struct field *f, const struct record *r, uint32_t which,

@@ -6,6 +6,8 @@
 #include "engines/search/index/define.h"
 #include "shard/types/record.h"
 
+struct exec;
+
 /* Can a key of this type be a document of some index? And is r, which may be NULL, one of the type of this index? */
 bool document_is_type(enum value_type type);
 bool document_fits(const struct definition *d, const struct record *r);
@@ -18,6 +20,12 @@ extern const struct bytes document_misfit;
 /* The same for all fields of a definition. Those after the ones that take too much together are misfits. */
 void document_fields(const struct definition *d, const struct record *r, struct arena *arena,
                      struct bytes *out);
+/* Stands for the value of a field that a change of JSON spares, so that it is read neither before nor after it. */
+extern const struct bytes document_spared;
+uint32_t document_overlap(const struct definition *d);
+/* Like document_fields(), for a document that `opener` is about to change. False: no field is spared, and nothing was read. */
+bool document_touched_fields(const struct definition *d, const struct record *r,
+                             const struct exec *opener, struct arena *arena, struct bytes *out);
 /* A field of JSON may have several values. Takes the next one off `rest`. False: there is no more. */
 bool document_next(const struct field *f, struct bytes *rest, struct bytes *one);
 /* One of its vectors alone, which costs only that one. */

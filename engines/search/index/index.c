@@ -46,6 +46,25 @@ void values_read(struct values *v, const struct definition *def, const struct re
     document_fields(def, r, &v->arena, v->v);
 }
 
+bool values_read_before(struct values *v, const struct definition *def, const struct record *r,
+                        const struct exec *opener)
+{
+    values_room(v, def->fields_count);
+    arena_rewind(&v->arena, arena_start);
+    return document_touched_fields(def, r, opener, &v->arena, v->v);
+}
+
+void values_read_touched(struct values *now, const struct values *was, const struct definition *def,
+                         const struct record *r)
+{
+    values_room(now, def->fields_count);
+    arena_rewind(&now->arena, arena_start);
+    for (uint32_t i = 0; i < def->fields_count; i++)
+        now->v[i] = was->v[i].data == document_spared.data
+                        ? document_spared
+                        : document_field(&def->fields[i], r, &now->arena);
+}
+
 bool read_place(struct bytes text, double *longitude, double *latitude)
 {
     size_t at = 0;
@@ -336,6 +355,8 @@ static void remove_value(struct index *ix, uint32_t i, const struct doc *doc, st
     const struct field *f = &ix->def->fields[i];
     if (index_labels(ix, f) != NULL) labels_remove(ix->stores[i].labels, doc->number);
     if (was.data == NULL || f->unindexed) return;
+    if (unlikely(was.data == document_spared.data))
+        was = document_field(f, ix->changing, &ix->engine->was.arena);
     struct bytes one;
     switch (f->kind) {
     case FIELD_TEXT:
@@ -511,9 +532,12 @@ static void give_up(struct index *ix, struct doc *doc, const struct values *was,
 
 static void note_fields(struct doc *doc, const struct values *now, const struct definition *d)
 {
+    uint64_t had = doc->has;
     doc->has = 0;
     for (uint32_t i = 0; d->missing_count > 0 && i < d->fields_count; i++)
-        if (now->v[i].data != NULL) doc->has |= d->fields[i].missing_bit;
+        if (now->v[i].data != NULL)
+            doc->has |= d->fields[i].missing_bit &
+                        (now->v[i].data == document_spared.data ? had : UINT64_MAX);
 }
 
 static bool same(struct bytes a, struct bytes b)

@@ -77,9 +77,10 @@ struct index {
     /* Counts the changes that can affect what matches. It begins at an arbitrary number, so that
      * the stamps of an index differ from those of one that it replaces. */
     uint32_t stamp;
-    struct stand_ins *stand_ins; /* stand_ins.h; NULL until there is one. */
-    bool hides_failures;         /* An invalid value is not counted now. */
-    struct arena scratch;        /* of its filter */
+    struct stand_ins *stand_ins;   /* stand_ins.h; NULL until there is one. */
+    const struct record *changing; /* During index_change(): it has the spared values. */
+    bool hides_failures;           /* An invalid value is not counted now. */
+    struct arena scratch;          /* of its filter */
     /* Vectors that were made of JSON. A search holds two at a time, so they take turns. */
     struct arena vectors[2];
     uint32_t vectors_made;
@@ -106,6 +107,13 @@ struct values {
 void values_room(struct values *v, uint32_t fields);
 void values_free(struct values *v);
 void values_read(struct values *v, const struct definition *def, const struct record *r);
+/* The same by document_touched_fields(). */
+struct exec;
+bool values_read_before(struct values *v, const struct definition *def, const struct record *r,
+                        const struct exec *opener);
+/* The same for the fields that are not document_spared in `was`. */
+void values_read_touched(struct values *now, const struct values *was, const struct definition *def,
+                         const struct record *r);
 
 /* Takes the definition. The index has no documents yet. With an engine, the vectors of each field join those of the other shards in
  * one graph. Without, they have graphs of their own. */
