@@ -15,6 +15,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/log.h"
+#include "shard/rt/cipher.h"
 
 struct name_seg {
     uint32_t sequence;
@@ -221,7 +222,7 @@ static enum rc snapshots_read(struct store *s, const struct names *names, struct
                             load->snapshot.term != names->snap[i].term))
             why = "its name and its head differ";
         load->has_snapshot = why == NULL;
-        load->is_outdated = why == NULL && load->snapshot.is_outdated;
+        load->forms = why == NULL ? load->snapshot.form : 0;
         if (why != NULL && is_foreign(why)) rc = refuse(s, RC_INVALID, path, 0, why);
         if (why == NULL || rc != RC_OK) continue;
         log_warning("raftlog", "%s{path}: offset %llu{offset}: %s{reason}", path,
@@ -293,7 +294,7 @@ static enum rc zero_tail(struct store *s, const char *path, struct bytes file, u
 static const char *decrypt(struct store_load *load, struct bytes *payload)
 {
     struct buf room = {.tag = MEM_RAFT};
-    load->is_outdated |= !rl_is_as_written_now(true, *payload);
+    load->forms |= rl_form_of(true, *payload);
     const char *why = rl_unseal(payload, &room);
     if (payload->len > 0)
         payload->data = memcpy(arena_alloc(&load->decrypted, room.len), room.data, room.len);
@@ -307,7 +308,7 @@ static enum rc segment_scan(struct store *s, const char *path, struct bytes file
     uint64_t at = SEGMENT_HEAD_BYTES, highest = s->head.first_index - 1;
     struct record r;
     s->proven = SEGMENT_HEAD_BYTES;
-    load->is_outdated |= !rl_is_as_written_now(s->head.is_sealed, BYTES_LIT(""));
+    load->forms |= rl_form_of(s->head.is_sealed, BYTES_LIT(""));
     while (record_get(file, s->head.crc, at, &r)) {
         if (r.batch > s->proven) s->proven = r.batch;
         uint64_t bytes = record_bytes(r.payload.len);
@@ -511,11 +512,15 @@ enum rc store_open(struct store *s, struct io *io, const char *dir, const struct
                    uint32_t segment_bytes, struct store_load *load)
 {
     enum rc rc = open_once(s, io, dir, ids, segment_bytes, load);
-    if (rc != RC_OK || !load->is_outdated) return rc;
+    if (rc != RC_OK) return rc;
+    /* What was a member's log does not become plain because a single node opens it. */
+    const bool seals = s->ids.seals |= cipher_writes() && (load->forms & ~FORM_PLAIN) != 0;
+    struct store_ids now = s->ids;
+    if ((load->forms & ~(seals ? FORM_SEALED : FORM_PLAIN)) == 0) return RC_OK;
     if (!store__rewrite_files(s)) return RC_IO;
     store_abandon(s);
     store_load_free(load);
-    return open_once(s, io, dir, ids, segment_bytes, load);
+    return open_once(s, io, dir, &now, segment_bytes, load);
 }
 
 void store_load_free(struct store_load *load)

@@ -9,14 +9,14 @@
 
 #include "shard/rt/cipher.h"
 
-size_t rl_sealed_bytes(size_t plain_bytes)
+size_t rl_sealed_bytes(const struct store_ids *ids, size_t plain_bytes)
 {
-    return plain_bytes + (cipher_writes() && plain_bytes > 0 ? CIPHER_BYTES : 0);
+    return plain_bytes + (ids->seals && plain_bytes > 0 ? CIPHER_BYTES : 0);
 }
 
-struct bytes rl_seal(struct bytes plain, struct buf *room)
+struct bytes rl_seal(const struct store_ids *ids, struct bytes plain, struct buf *room)
 {
-    if (rl_sealed_bytes(plain.len) == plain.len) return plain;
+    if (rl_sealed_bytes(ids, plain.len) == plain.len) return plain;
     room->len = 0;
     if (!cipher_seal(room, plain)) mem_die(plain.len);
     return buf_bytes(room);
@@ -32,10 +32,11 @@ const char *rl_unseal(struct bytes *text, struct buf *room)
                                : "it cannot be decrypted";
 }
 
-bool rl_is_as_written_now(bool is_sealed, struct bytes text)
+uint8_t rl_form_of(bool is_sealed, struct bytes text)
 {
-    return is_sealed == cipher_writes() &&
-           (!is_sealed || text.len < CIPHER_BYTES || cipher_has_first_key(text.data));
+    if (!is_sealed) return FORM_PLAIN;
+    return text.len < CIPHER_BYTES || cipher_has_first_key(text.data) ? FORM_SEALED
+                                                                      : FORM_FORMER_KEY;
 }
 
 /* ---- rewriting. A segment was loaded before, so its torn tail is gone. */
@@ -59,7 +60,7 @@ static bool convert_segment(const struct store *s, struct bytes file, struct buf
     for (at = SEGMENT_HEAD_BYTES; ok && record_get(file, was.crc, at, &r);) {
         at += record_bytes(r.payload.len);
         ok = !was.is_sealed || rl_unseal(&r.payload, &plain) == NULL;
-        r.payload = rl_seal(r.payload, &sealed);
+        r.payload = rl_seal(&s->ids, r.payload, &sealed);
         r.batch = (uint32_t)out->len;
         record_put(out, head.crc, out->len, &r);
     }

@@ -50,7 +50,7 @@ static void put_file(struct buf *out, const struct store_ids *ids, const struct 
 {
     uint64_t body = s->members.len + s->data.len;
     struct snap_head h = {
-        .format = cipher_writes() ? FORMAT_SEALED : FORMAT,
+        .format = ids->seals ? FORMAT_SEALED : FORMAT,
         .chunk_bytes = RAFT_SNAPSHOT_CHUNK_BYTES,
         .members_bytes = (uint32_t)s->members.len,
         .index = s->index,
@@ -86,7 +86,7 @@ void snapshot_put(struct buf *out, const struct store_ids *ids, const struct sto
 {
     struct buf room = {.tag = MEM_RAFT};
     struct store_snapshot sealed = *s;
-    sealed.data = rl_seal(s->data, &room);
+    sealed.data = rl_seal(ids, s->data, &room);
     put_file(out, ids, &sealed);
     buf_free(&room);
 }
@@ -165,6 +165,6 @@ const char *snapshot_get(struct bytes file, const struct store_ids *ids, struct 
         .members = bytes_view(body->data, h.members_bytes),
         .data = bytes_view(body->data + h.members_bytes, (size_t)h.body_bytes - h.members_bytes),
     };
-    out->is_outdated = !rl_is_as_written_now(h.format == FORMAT_SEALED, out->data);
+    out->form = rl_form_of(h.format == FORMAT_SEALED, out->data);
     return h.format == FORMAT_SEALED ? decrypt_state(body, &out->data) : NULL;
 }

@@ -33,6 +33,8 @@ enum record_type {
 struct store_ids {
     uint8_t cluster[16], node[20];
     uint64_t raft_id;
+    bool
+        seals; /* What is written is encrypted. A single node's log has no secrets, and is plain. */
 };
 struct store_meta {
     uint64_t sequence, term, vote;
@@ -46,7 +48,7 @@ struct store_entry {
 struct store_snapshot {
     uint64_t index, term, members_index;
     struct bytes members, data;
-    bool is_outdated; /* snapshot_get(): its file is not encrypted as one would be now. */
+    uint8_t form; /* snapshot_get(): the enum sealing of its file. */
 };
 
 /* ---- codecs, pure (segment.c, meta.c, snap.c) */
@@ -91,13 +93,14 @@ void snapshot_put(struct buf *out, const struct store_ids *ids, const struct sto
 const char *snapshot_get(struct bytes file, const struct store_ids *ids, struct buf *body,
                          struct store_snapshot *out, uint64_t *offset_out);
 
-/* ---- encryption at rest (sealing.c). Without it, and for an empty text, the first two change nothing. */
+/* ---- encryption at rest (sealing.c). Without `seals`, and for an empty text, the first two change nothing. */
 
-size_t rl_sealed_bytes(size_t plain_bytes);
-struct bytes rl_seal(struct bytes plain, struct buf *room);
+size_t rl_sealed_bytes(const struct store_ids *ids, size_t plain_bytes);
+struct bytes rl_seal(const struct store_ids *ids, struct bytes plain, struct buf *room);
 /* Makes *text a view of `room`. Returns NULL, or why it cannot. */
 const char *rl_unseal(struct bytes *text, struct buf *room);
-bool rl_is_as_written_now(bool is_sealed, struct bytes text);
+enum sealing { FORM_PLAIN = 1, FORM_SEALED = 2, FORM_FORMER_KEY = 4 };
+uint8_t rl_form_of(bool is_sealed, struct bytes text);
 
 /* ---- the queue (store.c, steps.c) */
 
@@ -203,7 +206,7 @@ struct store_load {
     size_t file_bytes;              /* of the array */
     uint64_t base_index, base_term; /* entry before the first in the files */
     struct arena decrypted;         /* the payloads of sealed segments */
-    bool is_outdated;               /* A file is not encrypted as one would be now. */
+    uint8_t forms;                  /* The bits of enum sealing that its files have. */
 };
 /* Blocking. Ends torn tails, removes left-overs, finishes an interrupted install. */
 MUST_CHECK enum rc store_open(struct store *s, struct io *io, const char *dir,
