@@ -375,17 +375,26 @@ static bool add_xreadgroup(struct buf *out, const struct effect *e)
     return true;
 }
 
+#define ACKS_MAX (1u << 18) /* Beyond that, a full sync costs less memory. */
+
 /* Translates XDELEX and XACKDEL by sending the resulting state of each ID. Another argument that
- * happens to parse as an ID is harmless, since its commands only repeat the current state. */
+ * happens to parse as an ID is harmless, since its commands only repeat the current state. Only
+ * DELREF changes other groups than the one that is named. */
 static bool add_deletions(struct buf *out, const struct effect *e)
 {
     const struct stream *s = stream_of(record_of(e));
+    bool in_all = false;
+    for (uint32_t i = 1; i < e->argc; i++)
+        in_all |= bytes_is(e->args[i], "DELREF");
+    const struct stream_group *named = stream_group_find(s, e->args[1]);
+    uint64_t groups = in_all ? s->groups.count : named != NULL;
     struct stream_id id;
+    if (in_all && groups * e->argc > ACKS_MAX) return false;
     for (uint32_t i = 3; i < e->argc; i++) {
         if (!stream_parse_id(e->args[i], 0, &id)) continue;
         if (!stream_has(s, id)) COMMAND(out, WORD("XDEL"), e->args[0], ID(id));
-        for (uint64_t k = 0; k < s->groups.count; k++) {
-            const struct stream_group *g = stream_names_at(&s->groups, k);
+        for (uint64_t k = 0; k < groups; k++) {
+            const struct stream_group *g = in_all ? stream_names_at(&s->groups, k) : named;
             if (idtree_find(&g->pending, id) == NULL)
                 COMMAND(out, WORD("XACK"), e->args[0], stream_group_name(g), ID(id));
         }
