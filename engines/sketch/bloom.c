@@ -39,10 +39,10 @@ static uint64_t bits_of(const struct bloom_layer *l)
 static bool has_probe(const struct bloom *b, struct probe p)
 {
     for (uint32_t layer = b->chain.layers; layer-- > 0;) {
-        const uint8_t *data = b->sketch.planes[layer].data;
         uint64_t bits = bits_of(&b->layers[layer]), hash = p.first;
         uint32_t left = b->layers[layer].hashes;
-        for (; left > 0 && (data[hash % bits / 8] >> hash % bits % 8 & 1); left--)
+        for (; left > 0 && (*sketch_at(&b->sketch, layer, hash % bits / 8) >> hash % bits % 8 & 1);
+             left--)
             hash += p.step;
         if (left == 0) return true;
     }

@@ -39,7 +39,9 @@ static uint32_t estimate(const struct counts *c, struct bytes item)
 {
     uint32_t least = UINT32_MAX;
     for (uint32_t row = 0; row < c->head.depth; row++) {
-        uint32_t count = counters_of(c)[place_of(c, row, item)];
+        uint32_t count;
+        memcpy(&count, sketch_at(&c->sketch, 0, place_of(c, row, item) * sizeof count),
+               sizeof count);
         if (count < least) least = count;
     }
     return least;

@@ -39,7 +39,7 @@ static uint64_t find_in_bucket(const struct cuckoo *c, uint32_t table, uint64_t 
 {
     uint64_t start = bucket_start(c, table, hash);
     for (uint64_t at = start; at < start + c->head.bucket_size; at++)
-        if (c->sketch.planes[table].data[at] == byte) return at;
+        if (*sketch_at(&c->sketch, table, at) == byte) return at;
     return NO_PLACE;
 }
 
@@ -66,12 +66,11 @@ uint64_t cuckoo_count(const struct cuckoo *c, struct bytes item)
     struct print p = print_of(item);
     uint64_t count = 0;
     for (uint32_t table = 0; table < c->sketch.planes_count; table++) {
-        const uint8_t *data = c->sketch.planes[table].data;
         uint64_t one = bucket_start(c, table, p.hash),
                  other = bucket_start(c, table, other_hash(p));
         for (uint32_t i = 0; i < c->head.bucket_size; i++)
-            count +=
-                (uint64_t)(data[one + i] == p.byte) + (other != one && data[other + i] == p.byte);
+            count += (uint64_t)(*sketch_at(&c->sketch, table, one + i) == p.byte) +
+                     (other != one && *sketch_at(&c->sketch, table, other + i) == p.byte);
     }
     return count;
 }

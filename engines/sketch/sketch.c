@@ -91,6 +91,7 @@ enum rc sketch_put_piece(struct sketch *s, uint64_t offset, struct bytes piece)
 
 static void clear(struct sketch *s)
 {
+    if (s->fork != NULL) sketch__end_fork(s);
     if (s->kind->clear != NULL) s->kind->clear(s);
     for (uint32_t i = 0; i < s->planes_count; i++)
         sketch_release(s, s->planes[i].data, plane_block_bytes(s->planes[i].bytes));

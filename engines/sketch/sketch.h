@@ -34,6 +34,7 @@ struct sketch {
     const struct sketch_kind *kind;
     bool frozen, head_unsaved;
     struct ops_resume resume;
+    struct sketch_fork *fork; /* NULL: it is none. */
     /* From here to the end of the kind's struct lies the content, which a head replaces. */
     bool has_head;
     uint32_t planes_count;
@@ -79,6 +80,21 @@ MUST_CHECK enum rc sketch_put_piece(struct sketch *s, uint64_t offset, struct by
 /* `s` takes the content of `fresh`, which is freed. */
 void sketch_replace(struct sketch *s, struct sketch *fresh);
 
+/* ---- fork.c */
+
+bool sketch_may_fork(const struct engine_value *v);
+/* Makes an empty value a fork. Call it again before each use, because the origin's planes may have moved. A fork takes only the
+ * commands that name items, and those that describe it. */
+void sketch_fork(struct engine_value *to, const struct engine_value *origin);
+uint8_t *sketch__in_fork(const struct sketch *s, uint32_t plane, uint64_t at, bool changes);
+void sketch__end_fork(struct sketch *s);
+/* Returns a byte of a plane to read. Aligned numbers of up to 8 bytes lie beside it. */
+static inline const uint8_t *sketch_at(const struct sketch *s, uint32_t plane, uint64_t at)
+{
+    return likely(s->fork == NULL) ? s->planes[plane].data + at
+                                   : sketch__in_fork(s, plane, at, false);
+}
+
 /* ---- saving.c */
 
 void sketch__save_head_early(struct sketch *s);
@@ -91,6 +107,7 @@ static inline void sketch_will_change(struct sketch *s)
 /* Returns a byte of a plane that is about to change. Aligned numbers of up to 8 bytes lie in one page with it. */
 static inline uint8_t *sketch_touch(struct sketch *s, uint32_t plane, uint64_t at)
 {
+    if (unlikely(s->fork != NULL)) return sketch__in_fork(s, plane, at, true);
     if (unlikely(s->frozen)) sketch__save_page_early(s, plane, at / SKETCH_PAGE_BYTES);
     return s->planes[plane].data + at;
 }

@@ -29,7 +29,8 @@ struct coder {
 struct chunk {
     struct sample first;
     struct coder coder;
-    uint32_t room;  /* of `data` */
+    uint16_t room;  /* of `data` */
+    uint16_t forks; /* So many series have it besides the first. It does not change meanwhile. */
     uint32_t epoch; /* It differs from its series' epoch while the frozen version is not saved. */
     uint8_t data[];
 };

@@ -24,7 +24,7 @@ static void close_state(struct engine_state *e)
 // clang-format off
 static const struct cmd_key_spec named_keys[] = {{.flags = KEY_RO | KEY_ACCESS, .begin_index = 1, .keynum = true, .first_key = 1, .step = 1}};
 #define OF(version) .group = "timeseries", .since = version
-#define ON_KEYS .spread = SPREAD_KEY, .preset = PRESET_DATA
+#define ON_KEYS .spread = SPREAD_KEY, .preset = PRESET_DATA, .copy = COPIES_NOTHING
 #define WRITES(more) .flags = CMD_WRITE | (more), .key_flags = KEY_RW | KEY_ACCESS | KEY_UPDATE, ON_KEYS
 #define ADDS(more) WRITES(CMD_DENYOOM | (more)), .keys = {1, 1, 1}
 #define REMOVES WRITES(CMD_LINKED), .keys = {1, 1, 1}, .temporal = HISTORY_GROWS

@@ -119,16 +119,13 @@ static bool is_sound_rule(const struct rule_state *r)
     return r->open > -r->buckets.duration && r->is_open <= 1 && s->begin >= 0 && s->edge.time >= 0;
 }
 
-static enum rc put_rule(struct series *s, struct bytes in)
+static enum rc keep_rule(struct series *s, struct rule_state state, struct bytes destination)
 {
-    struct rule rule = {.destination.len = 0};
-    if (!payload_take(&in, &rule.state, sizeof rule.state) || !is_sound_rule(&rule.state))
-        return RC_CORRUPT;
-    struct rule *same = series_rule(s, in);
+    struct rule rule = {.state = state}, *same = series_rule(s, destination);
     if (same != NULL) same->state = rule.state;
     if (same != NULL) return RC_OK;
     if (s->rules_count == SERIES_RULES_MAX) return RC_CORRUPT;
-    if (series_set_text(s, &rule.destination, in) != RC_OK) return RC_NOMEM;
+    if (series_set_text(s, &rule.destination, destination) != RC_OK) return RC_NOMEM;
     size_t bytes = s->rules_count * sizeof rule;
     struct rule *rules = series_try_resize(s, s->rules, bytes, bytes + sizeof rule);
     if (rules == NULL) {
@@ -138,6 +135,13 @@ static enum rc put_rule(struct series *s, struct bytes in)
     s->rules = rules;
     rules[s->rules_count++] = rule;
     return RC_OK;
+}
+
+static enum rc put_rule(struct series *s, struct bytes in)
+{
+    struct rule_state state;
+    bool is_sound = payload_take(&in, &state, sizeof state) && is_sound_rule(&state);
+    return is_sound ? keep_rule(s, state, in) : RC_CORRUPT;
 }
 
 static void drop_rule(struct series *s, struct rule *r)
@@ -235,6 +239,21 @@ static enum rc apply(struct engine_value *v, struct bytes effect)
     return ops_apply(v, &series_of(v)->resume, effect, series_perform);
 }
 
+bool series_try_fork(struct engine_value *to, const struct engine_value *from)
+{
+    struct series *s = series_of(to);
+    const struct series *o = series_of(from);
+    if (!o->made || set_labels(s, o->labels, o->labels_count) != RC_OK ||
+        set_source(s, o->source, o->has_source) != RC_OK)
+        return false;
+    s->settings = o->settings;
+    s->lost_before = o->lost_before;
+    s->made = s->changed_names = true;
+    for (uint32_t i = 0; i < o->rules_count; i++)
+        if (keep_rule(s, o->rules[i].state, o->rules[i].destination) != RC_OK) return false;
+    return series_share_chunks(s, o);
+}
+
 /* The copies that a TXN works on are in no index. */
 static void committed(struct engine_value *v, const struct exec *x, const struct db_key *key)
 {
@@ -274,7 +293,7 @@ static bool compact(struct engine_value **v, uint64_t at[static 2])
     if (at[0] >= s->chunks_count) return false;
     if (at[0] == 0) s->chunks = mem_move(s->chunks, s->chunks_room * sizeof(struct chunk *));
     struct chunk **c = &s->chunks[at[0]++];
-    *c = mem_move(*c, sizeof **c + (*c)->room);
+    if ((*c)->forks == 0) *c = mem_move(*c, sizeof **c + (*c)->room);
     return at[0] < s->chunks_count;
 }
 

@@ -39,15 +39,27 @@ enum rc series_set_text(struct series *s, struct bytes *text, struct bytes to)
 
 static void free_chunk(struct series *s, struct chunk *c)
 {
-    series_release(s, c, sizeof *c + c->room);
+    if (likely(c->forks == 0)) {
+        series_release(s, c, sizeof *c + c->room);
+        return;
+    }
+    c->forks--;
+    s->bytes -= sizeof *c + c->room;
 }
 
+/* The chunk is the series' own afterwards. */
 static bool resize_chunk(struct series *s, struct chunk **c, uint32_t room)
 {
+    struct chunk *own = *c != NULL && (*c)->forks == 0 ? *c : NULL;
     struct chunk *moved =
-        series_try_resize(s, *c, *c != NULL ? sizeof **c + (*c)->room : 0, sizeof **c + room);
+        series_try_resize(s, own, own != NULL ? sizeof *own + own->room : 0, sizeof *own + room);
     if (moved == NULL) return false;
-    moved->room = room;
+    if (own == NULL && *c != NULL) {
+        memcpy(moved, *c, sizeof *moved + (room < (*c)->room ? room : (*c)->room));
+        free_chunk(s, *c);
+    }
+    moved->room = (uint16_t)room;
+    moved->forks = 0;
     *c = moved;
     return true;
 }
@@ -158,7 +170,7 @@ static enum rc write_last(struct series *s, struct coder from, struct sample sam
 {
     struct chunk **last = &s->chunks[s->chunks_count - 1];
     uint32_t need = coder_bytes(&from) + ROOM_AHEAD, room = need + need / 2;
-    if (unlikely((*last)->room < need) &&
+    if (unlikely((*last)->room < need || (*last)->forks > 0) &&
         !resize_chunk(s, last, room > FIRST_ROOM ? room : FIRST_ROOM))
         return RC_NOMEM;
     struct chunk *c = *last;
@@ -228,6 +240,20 @@ void series_trim(struct series *s)
     int64_t floor = series_floor(s);
     if (floor > 0 && s->chunks[0]->coder.last.time < floor)
         drop_chunks(s, 0, series_chunk_at(s, floor), 0);
+}
+
+bool series_share_chunks(struct series *s, const struct series *from)
+{
+    if (!make_room_for_chunks(s, from->chunks_count)) return false;
+    for (uint32_t i = 0; i < from->chunks_count; i++) {
+        struct chunk *c = from->chunks[i];
+        if (c->forks == UINT16_MAX) return false;
+        c->forks++;
+        s->bytes += sizeof *c + c->room;
+        s->chunks[s->chunks_count++] = c;
+    }
+    s->samples = from->samples;
+    return true;
 }
 
 bool series_free_chunks(struct series *s, uint32_t max)

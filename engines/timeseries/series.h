@@ -116,6 +116,7 @@ MUST_CHECK enum rc series_put(struct series *s, struct sample sample);
 MUST_CHECK enum rc series_put_run(struct series *s, const struct sample *samples, uint32_t count);
 MUST_CHECK enum rc series_remove(struct series *s, int64_t from, int64_t to);
 void series_trim(struct series *s);
+MUST_CHECK bool series_share_chunks(struct series *s, const struct series *from);
 /* Frees so many chunks from the end. True: none is left. */
 bool series_free_chunks(struct series *s, uint32_t max);
 
@@ -171,6 +172,8 @@ enum series_op {
     SERIES_RULED_REMOVE,
 };
 enum rc series_perform(struct engine_value *v, uint8_t op, struct bytes in);
+/* Makes an empty series equal to another of its shard. They share the chunks that neither changes. False: the caller frees it. */
+MUST_CHECK bool series_try_fork(struct engine_value *to, const struct engine_value *from);
 struct rule *series_rule(const struct series *s, struct bytes destination); /* NULL: none */
 /* Returns the number of labels, or more than SERIES_LABELS_MAX if they are damaged or too many. */
 uint32_t labels_count(struct bytes labels);

@@ -1,14 +1,18 @@
 /* Partial copies: a small write to a large value copies only what the command looks at.
  *
  *   hash, set, sorted set, vector set   the elements that commands have named, and a filler so that the copy is never empty
- *   list                                both ends
+ *   list, sorted set                    the ends that are popped
  *   stream                              the last ID
- *   graph, JSON document                a fork, which shares all unchanged blocks
+ *   graph, JSON, series, filter, CMS    a fork, which shares all unchanged blocks
  *   any type                            type and expiry
  *
  * A row sets `copy` only if its reply and its effects are the same on such a copy as on the value. */
+#include <math.h>
+
 #include "engines/graph/graph.h"
 #include "engines/json/json.h"
+#include "engines/sketch/sketch.h"
+#include "engines/timeseries/series.h"
 #include "engines/txn/draft_priv.h"
 #include "engines/vset/vset.h"
 #include "shard/types/hash.h"
@@ -64,6 +68,7 @@ static bool begin_engine_copy(struct record **copy, const struct record *stored)
     *copy = engine_record_try_new(from->type, record_key(stored), record_expire_ms(stored));
     if (*copy == NULL) return false;
     if (from->type == &graph_type) graph_value_fork(engine_value_of(*copy), from);
+    if (from->type == &series_type) return series_try_fork(engine_value_of(*copy), from);
     if (from->type == &json_type) json_fork(engine_value_of(*copy), from);
     return !is_vset(stored) || vset_try_begin_copy(engine_value_of(*copy), from, FILLER);
 }
@@ -141,6 +146,24 @@ static bool may_pop(struct partial *p, const struct request *rq)
     return true;
 }
 
+/* Copies the outermost members that no command has named, and puts the filler behind all members. */
+static bool fetch_end(struct txn_key *k, const struct record *stored, const struct request *rq,
+                      uint64_t count)
+{
+    char tmp[NUM_I64_TEXT_MAX];
+    struct zset_iter it;
+    struct bytes member;
+    double score = 0;
+    bool pops_max = strcmp(rq->spec->name, "ZPOPMAX") == 0;
+    zset_iter_start(stored, pops_max ? zset_len(stored) - 1 : 0, pops_max ? -1 : 1, &it);
+    while (count > 0 && zset_iter_next(&it, tmp, &member, &score)) {
+        count -= k->partial.fetched == NULL || !set_has(k->partial.fetched, member);
+        if (!fetch(k, stored, member)) return false;
+    }
+    return count == 0 && isfinite(score) &&
+           zset_put(&k->copy, FILLER, pops_max ? -HUGE_VAL : HUGE_VAL) >= 0;
+}
+
 bool partial__prepare(struct txn_key *k, const struct record *stored, const struct request *rq)
 {
     enum cmd_copy need = need_of(rq);
@@ -151,10 +174,15 @@ bool partial__prepare(struct txn_key *k, const struct record *stored, const stru
         k->stale = false;
         k->partial.omitted = (int64_t)value_len(stored) - (int64_t)value_len(k->copy);
     }
+    if (record_is_engine(stored) && sketch_may_fork(engine_value_of(stored)))
+        sketch_fork(engine_value_of(k->copy), engine_value_of(stored));
     /* Any argument may be the name of an element: one that is copied in vain does no harm. */
     for (uint32_t i = 2; need == COPIES_ELEMENTS && i < rq->argc; i++)
         if (!fetch(k, stored, rq->argv[i])) return false;
-    return need != COPIES_ENDS || may_pop(&k->partial, rq);
+    if (need != COPIES_ENDS) return true;
+    uint64_t before = k->partial.pops;
+    return may_pop(&k->partial, rq) && (record_type(stored) != VALUE_ZSET ||
+                                        fetch_end(k, stored, rq, k->partial.pops - before));
 }
 
 void partial__correct(const struct txn_key *k, const struct request *rq, struct reply *reply)

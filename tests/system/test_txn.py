@@ -15,6 +15,7 @@ from moonlib.server import start_moon
 from moonlib.setups import FULL
 from moonlib.slots import key_on
 from moonlib.together import client_of, together, until
+from moonlib.watch import cpu_seconds
 from test_checkpoint import wait_rewritten
 
 BEGIN, COMMIT, ABORT = ("TXN", "BEGIN"), ("TXN", "COMMIT"), ("TXN", "ABORT")
@@ -223,13 +224,14 @@ def fill(client, p, n):
         ("SADD", p + "s", *names), ("RPUSH", p + "l", *names), ("SET", p + "t", "".join(names)),
         *(("XADD", p + "x", f"1-{i}", "f", name * 30) for i, name in enumerate(names[:n // 30])),
         *(("VADD", p + "v", "VALUES", 2, i, 1, name, "SETATTR", f'"{name * 30}"') for i, name in enumerate(names[:n // 30])),
+        ("BF.RESERVE", p + "b", 1e-30, 601 if n == 600 else 2 * n), ("BF.MADD", p + "b", *range(n)), ("CF.RESERVE", p + "c", 20 * n), ("CMS.INITBYDIM", p + "m", 2 * n, 3),
         ("GRAPH.QUERY", p + "g", f"UNWIND range(1, {n}) AS i CREATE (:N {{i: i}})"), ("GRAPH.QUERY", p + "g", "CREATE INDEX FOR (n:N) ON (n.i)"))
 
 
 def small_command(rng, p, serial):
     """One that needs no whole copy."""
     i = rng.randint(-3, 6)
-    e, key = f"element-{i:024}", p + rng.choice("hzsltxvg")
+    e, key = f"element-{i:024}", p + rng.choice("hzsltxvgbcm")
     return rng.choice([
         f"HSET {p}h {e} {serial}", f"HDEL {p}h {e}", f"HINCRBY {p}h {e} 2", f"HINCRBYFLOAT {p}h {e} 1", f"HSETNX {p}h {e} 1", f"HLEN {p}h",
         f"SADD {p}s {e}", f"SREM {p}s {e}", f"SMOVE {p}s {p}s2 {e}", f"SCARD {p}s", f"SISMEMBER {p}s {e}",
@@ -238,6 +240,8 @@ def small_command(rng, p, serial):
         f"XADD {p}x 1-* f {serial}", f"XLEN {p}x", f"VADD {p}v VALUES 2 {serial} 1 {e}", f"VREM {p}v {e}", f"VCARD {p}v", f"VGETATTR {p}v {e}",
         f"GRAPH.QUERY {p}g 'MERGE (n:N {{i: {i}}}) SET n.s = {serial} CREATE (n)-[:R]->(m) RETURN id(m)'",
         f"GRAPH.QUERY {p}g 'MATCH (n:N {{i: {i}}}) DETACH DELETE n'", f"GRAPH.QUERY {p}g 'MATCH (n:N {{i: {i}}})--(m) RETURN n, count(m)'",
+        f"ZPOPMIN {p}z", f"ZPOPMAX {p}z 2", f"BF.ADD {p}b {e}", f"BF.MEXISTS {p}b {e} 1", f"CF.ADD {p}c {e}", f"CF.DEL {p}c {e}", f"CF.COUNT {p}c {e}",
+        f"CMS.INCRBY {p}m {e} 2", f"CMS.QUERY {p}m {e}", f"BF.INFO {p}b",
         f"EXPIREAT {key} {4102444800 + serial}", f"PERSIST {key}", f"TYPE {key}"])
 
 
@@ -264,15 +268,34 @@ def test_large_values_behave_as_outside(a, b, seed):
         inside = replies("in:", draw, 200)
         run(a, COMMIT)
         assert inside == replies("out:", draw, 200)
-        for key in [*"hzsltxvg", "s2", "copy"]:
+        for key in [*"hzsltxvgbcm", "s2", "copy"]:
             assert len(set(a.call("DEBUG", "DIGEST-VALUE", "in:" + key, "out:" + key))) == 1, key
+
+
+def test_a_large_series_is_shared_with_its_transactions(a, b):
+    rng = random.Random(4)
+    for p in "in:", "out:":
+        run(b, f"TS.CREATE {p}s DUPLICATE_POLICY last", f"TS.CREATE {p}d", f"TS.CREATERULE {p}s {p}d AGGREGATION max 3",
+            *(("TS.MADD", *(word for i in range(at, at + 5000) for word in (p + "s", i, i * 0.37))) for at in range(0, 50000, 5000)))
+    for turn in range(20):
+        lines = [rng.choice([f"TS.ADD %ss {50000 + 9 * turn + i} {i}", f"TS.ADD %ss {rng.randrange(50000)} 1e9", f"TS.DEL %ss {49900 - 200 * turn} 60000",
+                             "TS.REVRANGE %sd - + COUNT 9 LATEST"]) for i in range(9)]
+        run(a, BEGIN, *(line % "in:" for line in lines), ABORT)
+        assert run(a, BEGIN, *(line % "in:" for line in lines), COMMIT)[1:-1] == run(b, *(line % "out:" for line in lines))
+    assert all(len(set(map(str, run(b, f"TS.RANGE in:{key} - +", f"TS.RANGE out:{key} - +")))) == 1 for key in "sd")
+    before = cpu_seconds(b)
+    run(a, *[BEGIN, "TS.INCRBY in:s 1 TIMESTAMP 70000", COMMIT] * 300)
+    assert cpu_seconds(b) - before < 0.1
+    run(a, BEGIN, "TS.ADD in:s 70001 1")
+    run(b, "DEL in:s")
+    fails(a, COMMIT, "TXNCONFLICT")
 
 
 def test_small_writes_do_not_copy_large_values(a, b):
     fill(b, "", 4000)
     rng = random.Random(1)
     with setting(b, "txn-max-bytes", 60000):
-        assert all(b.call("MEMORY", "USAGE", key) > 60000 for key in "hzsltxvg")
+        assert all(b.call("MEMORY", "USAGE", key) > 60000 for key in "hzsltxvgbcm")
         for serial in range(150):
             run(a, BEGIN, "STRLEN t", small_command(rng, "", serial), COMMIT)
         run(a, BEGIN, "HSET h f 1")
@@ -455,6 +478,7 @@ def test_a_replica_gets_commits_and_makes_none(node, a):
         follow(admin, node.port)
         fails(client, COMMIT, "READONLY")
         rng = random.Random(2)
+        fill(a, "", 600)
         for serial in range(30):
             run(a, BEGIN, *(("INCR", key) for key in KEYS), *(small_command(rng, "", serial) for _ in range(5)), COMMIT)
             assert len(set(run(client, "MULTI", *(("GET", key) for key in KEYS), "EXEC")[-1])) == 1
