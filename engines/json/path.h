@@ -47,9 +47,14 @@ struct json_trail {
 };
 /* False: no more are wanted. A computed value lasts as long as the arena, and has no trail. */
 typedef bool json_found(void *ctx, json_ref v, const struct json_trail *trail);
-/* False: the path takes too much work for a value of this size, and JSON_PATH_TOO_COSTLY says so. */
+/* The steps that several paths share: those of a query, or of all fields of a document. Each document adds what it is worth. */
+struct json_meter {
+    int64_t used;  /* Beyond what the documents were worth. */
+    json_ref last; /* The document that was counted last. */
+};
+/* False: the paths take too much work for values of this size, and JSON_PATH_TOO_COSTLY says so. `meter` may be NULL. */
 MUST_CHECK bool json_path_select(const struct json_path *path, json_ref root, struct arena *arena,
-                                 json_found *found, void *ctx);
+                                 struct json_meter *meter, json_found *found, void *ctx);
 /* The same within what is left of a command's steps, to which it adds nothing. The lists of its expressions are charged to the
  * workspace of `memory`. */
 MUST_CHECK bool json_path_select_within(const struct json_path *path, json_ref root,

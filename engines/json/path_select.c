@@ -98,8 +98,16 @@ bool json_path_select_within(const struct json_path *path, json_ref root, struct
 
 /* An index must decide alike on every copy, so the budget is not asked. */
 bool json_path_select(const struct json_path *path, json_ref root, struct arena *arena,
-                      json_found *found, void *ctx)
+                      struct json_meter *meter, json_found *found, void *ctx)
 {
-    int64_t steps = STEPS_MIN + json_path_steps_for(root);
-    return json_path_select_within(path, root, arena, &steps, NULL, found, ctx);
+    struct json_meter own = {.used = 0};
+    if (meter == NULL) meter = &own;
+    if (meter->last != root)
+        meter->used = (meter->used > 0 ? meter->used : 0) - json_path_steps_for(root);
+    meter->last = root;
+    /* The cost of such a path does not grow with the document. */
+    int64_t steps = path->is_static ? STEPS_MIN : STEPS_MIN - meter->used;
+    bool whole = json_path_select_within(path, root, arena, &steps, NULL, found, ctx);
+    if (!path->is_static) meter->used = STEPS_MIN - steps;
+    return whole;
 }

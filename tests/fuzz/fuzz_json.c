@@ -28,7 +28,7 @@ static void as_text(struct bytes text, struct bytes path_text, struct engine_val
         assert(printed && json_same(json_parse(buf_bytes(&out), &arena).value, v, true));
     }
     if (json_path_read(&path, path_text, &arena, &out) && v != NULL)
-        (void)!json_path_select(&path, json_root(document), &arena, touch, &out);
+        (void)!json_path_select(&path, json_root(document), &arena, NULL, touch, &out);
     buf_free(&out);
     arena_free(&arena);
 }

@@ -30,7 +30,7 @@ def fixture_node():
     (("JSON.GET", "deep", *(f"$..a[?{i} == {i}]" for i in range(200))), "OOM"),
     (("JSON.RESP", "deep", "$..*..*"), "OOM"),
     (("JSON.TYPE", "deep", "$..*..*..*..*"), "OOM"),
-    (("JSON.DEL", "deep", "$..*..*..*"), "OOM"),
+    (("JSON.DEL", "deep", "$..*..*..*"), "too many steps"),
     (("JSON.ARRPOP", "deep", "$..*..l"), None),
     (("JSON.SET", "wide0", "$[*]", json.dumps("x" * 50_000)), "OOM"),
     (("JSON.MSET", *(word for i in range(8) for word in (f"wide{i}", "$[*]", json.dumps("x" * 10_000)))), "OOM"),
@@ -63,7 +63,7 @@ def test_a_search_does_not_return_a_document_many_times_over(node):
         until(lambda: c.call("FT.SEARCH", "i", "words", "NOCONTENT") == [1, b"deep"])
         assert "far more" in refusal(c, "FT.SEARCH", "i", "words", "RETURN", 1, "$..*..*", "DIALECT", 3)
         assert "OOM" in refusal(c, "FT.SEARCH", "i", "words", "RETURN", 12000, *(word for i in range(4000) for word in ("$", "AS", f"n{i}")))
-        assert "OOM" in refusal(c, "FT.AGGREGATE", "i", "words", "LOAD", 1, "$..*..*", "DIALECT", 3)
+        assert "far more" in refusal(c, "FT.AGGREGATE", "i", "words", "LOAD", 1, "$..*..*", "DIALECT", 3)
 
 
 def test_a_figure_of_the_document_is_computed_once_for_a_filter():

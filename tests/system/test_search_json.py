@@ -91,6 +91,17 @@ def test_a_change_reads_only_the_fields_that_it_touches(c):
     assert keys(c, "word7 @n:[203 203] @p:[209 209]") == ["d:1"]
 
 
+def test_the_paths_of_a_query_share_their_steps(c):
+    costly = "$..*..*..*.x"
+    c.pipeline([("JSON.SET", f"d:{i}", "$", '{"a":' * 110 + "1" + "}" * 110) for i in range(300)])
+    assert c.call("FT.SEARCH", "i", "*", "RETURN", 1, costly, "LIMIT", 0, 2)[0] == 300
+    for query in [("FT.SEARCH", "i", f"exists({costly})"), ("FT.SEARCH", "i", "*", "RETURN", 99, *[costly] * 99), ("FT.AGGREGATE", "i", "*", "LOAD", 1, costly)]:
+        assert "too many steps" in refusal(c, *query)
+    before = cpu_seconds(c)
+    c.call("FT.CREATE", "wide", "ON", "JSON", "PREFIX", 1, "d:299", "SCHEMA", *(word for i in range(1000) for word in (costly, "AS", f"f{i}", "TAG")))
+    assert c.call("FT.SEARCH", "wide", "*") == [0] and cpu_seconds(c) - before < 1
+
+
 def test_partial_changes_leave_the_index_as_a_new_one(node, c):
     rng = random.Random(2)
     paths = ["$.t", "$.g", "$.g[0]", "$.n", "$.n[*]", "$.items", "$.items[0]", "$.items[*].p", "$.items[0].c", "$..p", "$.o.z", "$.v", "$.s", "$.lang", "$.*"]

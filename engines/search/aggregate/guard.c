@@ -8,7 +8,7 @@
 #define COPY_STEP 2048u
 #define STEPS_AT_ONCE 1024u /* between two looks at the clock */
 
-static void fail(struct guard *g, const char *why)
+void guard_fail(struct guard *g, const char *why)
 {
     if (g->why == NULL) g->why = why;
     if (g->exit != NULL) _longjmp(*g->exit, 1);
@@ -17,7 +17,8 @@ static void fail(struct guard *g, const char *why)
 static void grows(struct arena_meter *m, size_t more)
 {
     struct guard *g = container_of(m, struct guard, meter);
-    if (!work_memory_resize(&g->memory, m->bytes + g->scratch.cap + more)) fail(g, ERR_BUDGET);
+    if (!work_memory_resize(&g->memory, m->bytes + g->scratch.cap + more))
+        guard_fail(g, ERR_BUDGET);
 }
 
 void guard_init(struct guard *g, struct bytes index)
@@ -60,7 +61,7 @@ jmp_buf *guard_suspend(struct guard *g)
 void guard_resume(struct guard *g, jmp_buf *exit)
 {
     g->exit = exit;
-    if (g->why != NULL) fail(g, g->why);
+    if (g->why != NULL) guard_fail(g, g->why);
 }
 
 struct guard *guard_of(const struct arena *arena)
@@ -73,8 +74,8 @@ void guard_step(const struct arena *arena)
     struct guard *g = guard_of(arena);
     pace();
     if (g == NULL || ++g->steps % STEPS_AT_ONCE != 0) return;
-    if (pace_is_cancelled()) fail(g, ERR_CANCELLED);
-    if (g->end_ns != 0 && clock_mono_ns(&clock_real) >= g->end_ns) fail(g, ERR_LATE);
+    if (pace_is_cancelled()) guard_fail(g, ERR_CANCELLED);
+    if (g->end_ns != 0 && clock_mono_ns(&clock_real) >= g->end_ns) guard_fail(g, ERR_LATE);
 }
 
 void guard_expect(const struct arena *arena, size_t bytes)

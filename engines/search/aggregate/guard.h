@@ -26,6 +26,8 @@ void guard_set_timeout(struct guard *g, uint32_t ms);
 /* False: g->why says why the work was left, or was not begun. */
 bool guard_run(struct guard *g, void (*work)(void *arg), void *arg);
 
+/* Leaves the work with this error. */
+void guard_fail(struct guard *g, const char *why);
 /* Between the two calls a passed limit is only noted, for code that owns memory of its own. */
 jmp_buf *guard_suspend(struct guard *g);
 void guard_resume(struct guard *g, jmp_buf *exit);

@@ -13,6 +13,7 @@ struct making {
     struct engine_state *e;
     struct index *ix;
     struct guard guard;
+    struct json_meter paths;
     struct arena arena;
     struct arena row_arena; /* gives back each row that is filtered out or goes into a group */
     struct asked asked;
@@ -74,9 +75,9 @@ static struct value load(struct making *m, const struct column *c, const struct 
     if (text.data == NULL && r != NULL)
         text = document_show(c->field != NULL ? m->ix->def : NULL, r,
                              c->field != NULL ? c->field->name : c->path, m->a.find.dialect,
-                             &m->row_arena);
+                             &m->row_arena, &m->paths);
     guard_resume(&m->guard, exit);
-    if (text.data == document_misfit.data) guard_expect(&m->row_arena, PTRDIFF_MAX / 2);
+    if (text.data == document_misfit.data) guard_fail(&m->guard, DOCUMENT_TOO_COSTLY);
     if (text.data == NULL) return (struct value){0};
     if (c->lowers) {
         m->folded.len = 0;

@@ -152,12 +152,12 @@ static bool gather(void *ctx, json_ref v, const struct json_trail *trail)
 }
 
 static struct bytes of_json(const struct field *f, const struct record *r, uint32_t only,
-                            struct arena *arena)
+                            struct arena *arena, struct json_meter *meter)
 {
     json_ref root = json_of_record(r);
     struct gathering g = {.f = f, .root = root, .all.tag = MEM_ENGINE, .only = only};
     if (root == NULL) return absent;
-    bool fits = json_path_select(f->json, root, arena, gather, &g) && !g.misfits;
+    bool fits = json_path_select(f->json, root, arena, meter, gather, &g) && !g.misfits;
     if (!fits) g.all.len = 0;
     struct bytes all = keep_and_free(&g.all, arena);
     if (!fits) return f->is_hidden ? absent : document_misfit;
@@ -166,7 +166,7 @@ static struct bytes of_json(const struct field *f, const struct record *r, uint3
 
 struct bytes document_field(const struct field *f, const struct record *r, struct arena *arena)
 {
-    if (f->json != NULL) return of_json(f, r, UINT32_MAX, arena);
+    if (f->json != NULL) return of_json(f, r, UINT32_MAX, arena, NULL);
     return r != NULL && record_type(r) == VALUE_HASH ? of_hash(r, f->path, arena) : absent;
 }
 
@@ -174,10 +174,13 @@ void document_fields(const struct definition *d, const struct record *r, struct 
                      struct bytes *out)
 {
     size_t bytes = 0, content = 0;
+    struct json_meter shared = {.used = 0}, *meter = d->json_overlap == 0 ? &shared : NULL;
     bool is_full = false;
     for (uint32_t i = 0; i < d->fields_count; i++) {
         const struct field *f = &d->fields[i];
-        out[i] = !is_full ? document_field(f, r, arena) : f->is_hidden ? absent : document_misfit;
+        out[i] = is_full           ? (f->is_hidden ? absent : document_misfit)
+                 : f->json != NULL ? of_json(f, r, UINT32_MAX, arena, meter)
+                                   : document_field(f, r, arena);
         if (f->json == NULL || out[i].len == 0) continue;
         is_full =
             is_too_much(bytes += out[i].len, DOCUMENT_FIELDS_WORTH, json_of_record(r), &content);
@@ -227,7 +230,7 @@ bool document_touched_fields(const struct definition *d, const struct record *r,
 struct bytes document_vector(const struct field *f, const struct record *r, uint32_t which,
                              struct arena *arena)
 {
-    return f->json != NULL ? of_json(f, r, which, arena) : document_field(f, r, arena);
+    return f->json != NULL ? of_json(f, r, which, arena, NULL) : document_field(f, r, arena);
 }
 
 bool document_next(const struct field *f, struct bytes *rest, struct bytes *one)
@@ -258,6 +261,7 @@ struct showing {
     bool as_list;
     bool keeps_scalars; /* one that comes first is bare, also in a list */
     bool failed;
+    struct json_meter *meter;
 };
 
 static bool show_match(void *ctx, json_ref v, const struct json_trail *trail)
@@ -286,7 +290,7 @@ static struct bytes show_json(json_ref root, const struct json_path *path, struc
     s.text.tag = MEM_ENGINE;
     s.root = root;
     if (root == NULL) return absent;
-    if (!json_path_select(path, root, arena, show_match, &s) || s.failed) {
+    if (!json_path_select(path, root, arena, s.meter, show_match, &s) || s.failed) {
         buf_free(&s.text);
         return document_misfit;
     }
@@ -296,11 +300,11 @@ static struct bytes show_json(json_ref root, const struct json_path *path, struc
 }
 
 struct bytes document_show(const struct definition *d, const struct record *r, struct bytes name,
-                           uint32_t dialect, struct arena *arena)
+                           uint32_t dialect, struct arena *arena, struct json_meter *meter)
 {
     const struct field *f = d != NULL ? definition_field(d, name) : NULL;
     if (record_type(r) == VALUE_HASH) return of_hash(r, f != NULL ? f->path : name, arena);
-    struct showing s = {.as_list = dialect >= 3};
+    struct showing s = {.as_list = dialect >= 3, .meter = meter};
     if (f != NULL && f->json != NULL) {
         s.keeps_scalars = f->sortable && f->json->is_static;
         return show_json(json_of_record(r), f->json, s, arena);
@@ -344,9 +348,11 @@ static bool note_match(void *found, json_ref v, const struct json_trail *trail)
     return false;
 }
 
-int document_has(const struct record *r, const struct json_path *path, struct arena *arena)
+int document_has(const struct record *r, const struct json_path *path, struct arena *arena,
+                 struct json_meter *meter)
 {
     bool found = false;
     json_ref root = json_of_record(r);
-    return root == NULL || json_path_select(path, root, arena, note_match, &found) ? found : -1;
+    return root == NULL || json_path_select(path, root, arena, meter, note_match, &found) ? found
+                                                                                          : -1;
 }

@@ -3,6 +3,7 @@
 #ifndef MOON_SEARCH_INDEX_DOCUMENT_H
 #define MOON_SEARCH_INDEX_DOCUMENT_H
 
+#include "engines/json/path.h"
 #include "engines/search/index/define.h"
 #include "shard/types/record.h"
 
@@ -39,13 +40,14 @@ struct bytes document_vector(const struct field *f, const struct record *r, uint
 #define DOCUMENT_TOO_COSTLY                                                                        \
     "ERR a path takes too many steps, or selects far more than its document holds: use fewer `..`"
 struct bytes document_show(const struct definition *d, const struct record *r, struct bytes name,
-                           uint32_t dialect, struct arena *arena);
+                           uint32_t dialect, struct arena *arena, struct json_meter *meter);
 /* Every field of a hash; or the whole of a JSON document, named `$`. */
 void document_show_all(const struct record *r, uint32_t dialect,
                        void (*each)(void *ctx, struct bytes name, struct bytes value), void *ctx);
 uint64_t document_count_all(const struct record *r);
 
 /* 1: the path has a match in r. -1: it takes too many steps. */
-int document_has(const struct record *r, const struct json_path *path, struct arena *arena);
+int document_has(const struct record *r, const struct json_path *path, struct arena *arena,
+                 struct json_meter *meter);
 
 #endif

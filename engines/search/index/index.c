@@ -693,7 +693,7 @@ static struct value value_of(const struct definition *d, const struct record *r,
                              struct arena *arena)
 {
     if (bytes_is(name, "__key")) return value_text(scope_remove(d->scope, record_key(r)));
-    struct bytes v = document_show(NULL, r, name, 2, arena);
+    struct bytes v = document_show(NULL, r, name, 2, arena, NULL);
     return v.data != NULL && v.data != document_misfit.data ? value_text(v) : (struct value){0};
 }
 

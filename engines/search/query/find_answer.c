@@ -119,6 +119,7 @@ struct showing {
     const struct definition *def; /* These two are valid for one slice. */
     struct highlighter *words;
     struct buf shown, fields;
+    struct json_meter paths;
 };
 
 static void begin_showing(struct showing *w, struct work *work, const struct index *ix)
@@ -149,7 +150,7 @@ static bool has_payloads(const struct showing *w)
 /* It comes before the fields, as a pair without a name. */
 static void write_payload(struct showing *w, const struct record *r, struct buf *out)
 {
-    struct bytes value = document_show(NULL, r, w->def->payload_field, 2, &w->work->arena);
+    struct bytes value = document_show(NULL, r, w->def->payload_field, 2, &w->work->arena, NULL);
     if (value.data == NULL) return;
     write_bytes(out, bytes_view(NULL, 0));
     write_bytes(out, value);
@@ -187,7 +188,8 @@ static void write_returned(struct showing *w, const struct record *r, struct buf
     struct work_memory memory =
         work_memory_for(work->find.index); /* A field can be named many times. */
     for (struct shown s; work->why.len == 0 && find_next_shown(&a, &s);) {
-        struct bytes value = document_show(w->def, r, s.name, work->find.dialect, &work->arena);
+        struct bytes value =
+            document_show(w->def, r, s.name, work->find.dialect, &work->arena, &w->paths);
         if (value.data == document_misfit.data)
             buf_addf(&work->why, "%s", DOCUMENT_TOO_COSTLY);
         else if (!work_memory_resize(&memory, 3 * out->len))
@@ -638,7 +640,8 @@ bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budge
             load_one(l, ix, key, stamp, a->out);
         more = ++l->next < l->count;
         if (l->next == LOADS_AT_ONCE) expect_rest(l, a->out);
-        if (l->next % LOADS_AT_ONCE == 0 && slice_over(until)) break;
+        if ((l->next % LOADS_AT_ONCE == 0 || l->show.paths.last != NULL) && slice_over(until))
+            break;
     }
     end_showing(&l->show);
     if (more) return true;

@@ -49,6 +49,8 @@ enum stage { IN_PATTERNS, IN_NEARS, IN_WINDOWS, IN_NEAREST, OVER };
 struct match {
     struct reading reading;
     uint64_t end_ns; /* of its time; 0: never */
+    struct json_meter paths;
+    bool path_is_late; /* TIMEOUT has come in the middle of a window. */
     struct engine_host *host;
     struct index *ix;
     struct query *q;
@@ -395,7 +397,7 @@ static int has_path(struct match *m, const struct node *n, const struct doc *doc
         m->awaited += m->awaited < AWAITED_MAX;
         return 0;
     }
-    int has = document_has(index_hash(m->ix, doc), n->path, &m->arena);
+    int has = document_has(index_hash(m->ix, doc), n->path, &m->arena, &m->paths);
     if (memo != NULL) memo->stamps[at] = doc->stamp;
     if (memo != NULL) memo->has[at] = has > 0;
     return has;
@@ -413,7 +415,9 @@ static void look_path(struct match *m, const struct node *n, struct doc_window *
             const struct doc *doc = docs_at(&m->ix->docs, w->base + i * 64 + b);
             int has = has_path(m, n, doc, memo);
             if (has <= 0) w->bits[i] &= ~(UINT64_C(1) << b);
-            m->too_costly = m->path_too_costly = has < 0;
+            m->path_too_costly = has < 0;
+            m->path_is_late = !n->path->is_static && match_is_late(m);
+            m->too_costly = m->path_too_costly || m->path_is_late;
             arena_rewind(&m->arena, mark);
         }
     }
@@ -1158,7 +1162,7 @@ const char *match_why_late(const struct match *m)
     if (m->is_over_budget) return ERR_BUDGET;
     if (m->places_too_costly) return ERR_TOO_MANY_PLACES;
     if (m->path_too_costly) return JSON_PATH_TOO_COSTLY;
-    return !m->too_costly
+    return !m->too_costly || m->path_is_late
                ? ERR_LATE
                : "Error querying geoshape index: these polygons need more than 17 million "
                  "comparisons of edges "

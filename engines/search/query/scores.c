@@ -117,7 +117,8 @@ double score_by_hamming(const struct index *ix, const struct doc *doc, struct by
 {
     if (ix->def->payload_field.data == NULL || payload.len == 0) return 0;
     struct arena_mark mark = arena_mark(arena);
-    struct bytes own = document_show(NULL, index_hash(ix, doc), ix->def->payload_field, 2, arena);
+    struct bytes own =
+        document_show(NULL, index_hash(ix, doc), ix->def->payload_field, 2, arena, NULL);
     uint64_t bits = 0;
     for (size_t i = 0; own.len == payload.len && i < own.len; i++)
         bits += (uint64_t)__builtin_popcount(own.data[i] ^ payload.data[i]);
