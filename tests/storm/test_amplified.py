@@ -1,0 +1,146 @@
+"""No request of a tenant ends a node, stalls it, passes its memory or harms a neighbour, however its cost is multiplied (amplifier.py)."""
+import itertools
+import os
+import re
+import select
+import time
+from pathlib import Path
+
+import pytest
+
+from amplifier import Amplifier, indexes, large_value
+from grammar import Table
+from moonlib.resp import Disconnected, ReplyError, encode
+from moonlib.server import start_moon
+from moonlib.setups import FULL
+from moonlib.together import until
+from moonlib.workspaces import Workspace
+
+SEED = int(os.environ.get("MOON_STORM_SEED", "1"))
+ROUNDS = int(os.environ.get("MOON_AMPLIFY_ROUNDS", "40" if FULL else "1"))  # A round sends each command once.
+ONLY = os.environ.get("MOON_AMPLIFY_ONLY", "")
+MAXMEMORY_MB, BUDGET_MB, ITERATION_MS = 64, 8, 50
+PATH_MS = 150  # A JSON path may take 16 steps for each byte of its document.
+FRESH_MB_MS = 6  # The kernel takes up to this for each megabyte of a large reply.
+SETTINGS = ["--maxmemory", f"{MAXMEMORY_MB}mb", "--maxmemory-policy", "allkeys-lru", "--busy-reply-threshold", 20, "--save", "", "--enable-debug-command", "yes"]
+CAPPED = ["prlimit", f"--as={1500 << 20}", "--core=0"]
+PATIENCE_SECONDS, STALL_SECONDS = 0.3, 20  # A client that waits, or whose query runs in slices, is then disconnected.
+NEIGHBOURS_KEYS = 300
+# docs/reference/limits.md lists these as work that pauses a shard.
+MAY_PAUSE = {"lcs", "ts.madd", "eval", "eval_ro"}
+KEY = re.compile(r"[a-z]:[12]\{a\}")
+
+
+def shown(request):
+    runs = [(word, len(list(run))) for word, run in itertools.groupby(request)]
+    words = [f"{word!r:.50}" + f"({len(repr(word))})" * (len(repr(word)) > 50) + f"*{count}" * (count > 1) for word, count in runs]
+    return " ".join(words if len(words) < 24 else [*words[:16], f"… {len(request)} words …", *words[-6:]])
+
+
+def resident_mb(node, field):
+    return int(re.search(rf"{field}:\s+(\d+)", Path(f"/proc/{node.pid}/status").read_text("ascii"))[1]) >> 10
+
+
+class Victim:
+    """A node with a replica, a tenant who sends the requests, and its neighbour."""
+
+    def __init__(self, folder):
+        folder.mkdir()
+        self.folder, self.node = folder, self.start(folder)
+        self.replica = start_moon(args=[*SETTINGS, "--replicaof", "127.0.0.1", self.node.port], prefix=CAPPED)
+        self.admin, self.tenant = self.node.client(timeout=STALL_SECONDS), Workspace(self.node, "BYTES", "16mb")
+        self.neighbour, self.client = Workspace(self.node, "BYTES", "1mb").client(), self.tenant.client()
+        self.neighbour.call("MSET", *(i // 2 for i in range(2 * NEIGHBOURS_KEYS)))
+        self.idle_mb, self.present, self.dumps = resident_mb(self.node, "VmRSS"), set(), {}
+        self.admin.call("CONFIG", "SET", "workspace-time-share", 100)
+
+    @staticmethod
+    def start(folder):
+        return start_moon(shards=2, folder=folder, appendonly="yes", args=SETTINGS, prefix=CAPPED)
+
+    def fill(self, request, group):
+        wanted = {word for word in request[:40] if isinstance(word, str) and KEY.fullmatch(word)} | {"search": {"indexes", "h:2{a}", "j:2{a}"}, "timeseries": {"e:2{a}"}}.get(group, set())
+        for key in sorted(wanted - self.present):
+            commands = indexes("{a}") if key == "indexes" else [("RESTORE", key, 0, self.dumps[key])] if key in self.dumps else large_value(key[0], key) * (key[2] == "2")
+            refusals = [reply for reply in self.client.pipeline(commands) if isinstance(reply, ReplyError)]
+            assert not refusals, f"{key} cannot be made: {refusals[0]}"
+            if commands and key != "indexes" and key not in self.dumps:
+                self.dumps[key] = self.client.call("DUMP", key)
+        self.present |= wanted
+
+    def empty(self):
+        self.client.close()
+        self.client, self.present = self.tenant.client(), set()
+        rules = [("TEMPORAL.RETAIN", rule[1], 0) for rule in self.client.call("TEMPORAL.RULES")]
+        self.client.pipeline([*rules, ("FLUSHALL",)])
+
+    def send(self, requests):
+        """The replies are read but not parsed. Returns how they begin, or None if they did not come in time."""
+        self.client.send(b"".join(map(encode, [*requests, ("ECHO", "the end")])))
+        first, last, deadline = b"", b"", time.monotonic() + PATIENCE_SECONDS
+        while not last.endswith(b"the end\r\n"):
+            if not select.select([self.client.socket], [], [], max(deadline - time.monotonic(), 0.05))[0]:
+                return None
+            if not (data := self.client.socket.recv(1 << 20)):
+                return None
+            first, last = first or data[:60], last[-9:] + data[-9:]
+        return first
+
+    def harm(self, name, group, requests, may_pause):
+        """Returns what the requests have done to the node, or None."""
+        self.fill(requests[len(requests) // 2], group)
+        self.admin.call("CONFIG", "RESETSTAT")
+        Path(f"/proc/{self.node.pid}/clear_refs").write_text("5", "ascii")
+        before_mb, reply = resident_mb(self.node, "VmRSS"), self.send(requests)
+        self.admin.call("PING")
+        longest_ms = max(map(float, re.findall(rb"pass_max_usec=([\d.]+)", self.admin.call("INFO", "everything")))) / 1000
+        peak_mb = resident_mb(self.node, "VmHWM")
+        if reply is None or b"readonly" not in self.admin.call("COMMAND", "INFO", name)[0][2] or name.startswith("ft."):
+            self.empty()
+        assert self.replica.is_alive(), "the replica has ended: " + self.replica.log_tail()
+        assert "outside the work budget" not in (log := self.node.log_tail()), log
+        assert self.neighbour.call("DBSIZE") == NEIGHBOURS_KEYS, "the neighbour has lost keys"
+        if peak_mb > before_mb + BUDGET_MB and peak_mb - self.idle_mb > 1.25 * MAXMEMORY_MB + BUDGET_MB:
+            return f"{peak_mb} MB, {longest_ms:.0f} ms, {reply}"
+        return f"{longest_ms:.0f} ms, {reply}" if longest_ms > ITERATION_MS + PATH_MS * (group == "json") + FRESH_MB_MS * (peak_mb - before_mb) and not may_pause else None
+
+    def check_copies(self):
+        def digest(node):
+            with node.client() as client:
+                return client.call("DEBUG", "DIGEST")
+        until(lambda: digest(self.replica) == digest(self.node), pause=0.05)
+        wanted = digest(self.node)
+        self.node.stop()
+        self.node = self.start(self.folder)
+        assert digest(self.node) == wanted
+
+    def end(self):
+        self.node.kill()
+        self.replica.kill()
+
+
+@pytest.mark.timeout(7200)
+def test_no_amplified_request_harms_a_node(tmp_path):
+    """Time is measured once more before it counts, since a page fault or a neighbouring process can add to it."""
+    victim, findings = Victim(tmp_path / "0"), []
+    try:
+        table = Table(victim.node.client(resp=3))
+        for turn, name in itertools.product(range(ROUNDS), filter(re.compile(ONLY).match, table.names)):
+            draw = Amplifier(table, f"{SEED + turn}/{name}")
+            request = draw.amplified(name)
+            way = draw.one(*["plain"] * 6, "MULTI", "TXN")
+            requests = {"plain": [request], "MULTI": [("MULTI",), request, ("EXEC",)], "TXN": [("TXN", "BEGIN"), request, ("TXN", "COMMIT")]}[way]
+            may_pause = name in MAY_PAUSE or (way != "plain" and draw.group in ("search", "graph"))
+            try:
+                harm = victim.harm(name, draw.group, requests, may_pause) and victim.harm(name, draw.group, requests, may_pause)
+            except (AssertionError, Disconnected, OSError, ReplyError) as error:
+                harm = f"{error!s:.200}; the log ends: {victim.node.log_tail()[-200:]}"
+                victim.end()
+                victim = Victim(tmp_path / str(len(findings) + 1))
+            if harm:
+                findings.append(f"seed {SEED + turn}, {way}: {shown(request)}: {harm}")
+                print(findings[-1], flush=True)
+        assert not findings, f"{len(findings)} requests did harm"
+        victim.check_copies()
+    finally:
+        victim.end()
