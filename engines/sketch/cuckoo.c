@@ -91,7 +91,7 @@ static bool push_in(struct cuckoo *c, struct exec *x, uint32_t table, struct pri
 {
     for (uint32_t move = 0; move < c->head.max_moves; move++) {
         /* This item is finished in any case. The meter stops the command before the next one. */
-        if (x != NULL && move >= FREE_MOVES && !exec_spend(x, 4u + c->head.bucket_size / 4u))
+        if (x != NULL && move >= FREE_MOVES && !exec_spend(x, 4u + c->head.bucket_size / 2u))
             x = NULL;
         swap_with_place(c, table, &p, move);
         p.hash = other_hash(p);
