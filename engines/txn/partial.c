@@ -146,22 +146,28 @@ static bool may_pop(struct partial *p, const struct request *rq)
     return true;
 }
 
-/* Copies the outermost members that no command has named, and puts the filler behind all members. */
-static bool fetch_end(struct txn_key *k, const struct record *stored, const struct request *rq,
-                      uint64_t count)
+/* Copies the outermost members that no command has named. Returns the score of the last one, or NaN. */
+static double fetch_end(struct txn_key *k, const struct record *stored, bool highest,
+                        uint64_t count)
 {
     char tmp[NUM_I64_TEXT_MAX];
     struct zset_iter it;
     struct bytes member;
-    double score = 0;
-    bool pops_max = strcmp(rq->spec->name, "ZPOPMAX") == 0;
-    zset_iter_start(stored, pops_max ? zset_len(stored) - 1 : 0, pops_max ? -1 : 1, &it);
+    double score = (double)NAN;
+    zset_iter_start(stored, highest ? zset_len(stored) - 1 : 0, highest ? -1 : 1, &it);
     while (count > 0 && zset_iter_next(&it, tmp, &member, &score)) {
         count -= k->partial.fetched == NULL || !set_has(k->partial.fetched, member);
-        if (!fetch(k, stored, member)) return false;
+        if (!fetch(k, stored, member)) return (double)NAN;
     }
-    return count == 0 && isfinite(score) &&
-           zset_put(&k->copy, FILLER, pops_max ? -HUGE_VAL : HUGE_VAL) >= 0;
+    return count == 0 ? score : (double)NAN;
+}
+
+/* The filler goes between the two ends, where no pop reaches it. */
+static bool fetch_ends(struct txn_key *k, const struct record *stored, uint64_t count)
+{
+    double low = fetch_end(k, stored, false, count), high = fetch_end(k, stored, true, count);
+    double middle = low / 2 + high / 2;
+    return low < middle && middle < high && zset_put(&k->copy, FILLER, middle) >= 0;
 }
 
 bool partial__prepare(struct txn_key *k, const struct record *stored, const struct request *rq)
@@ -181,8 +187,8 @@ bool partial__prepare(struct txn_key *k, const struct record *stored, const stru
         if (!fetch(k, stored, rq->argv[i])) return false;
     if (need != COPIES_ENDS) return true;
     uint64_t before = k->partial.pops;
-    return may_pop(&k->partial, rq) && (record_type(stored) != VALUE_ZSET ||
-                                        fetch_end(k, stored, rq, k->partial.pops - before));
+    return may_pop(&k->partial, rq) &&
+           (record_type(stored) != VALUE_ZSET || fetch_ends(k, stored, k->partial.pops - before));
 }
 
 void partial__correct(const struct txn_key *k, const struct request *rq, struct reply *reply)
