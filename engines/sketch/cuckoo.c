@@ -6,6 +6,7 @@
 
 #define NO_PLACE UINT64_MAX
 #define FREE_MOVES 32u
+#define SMALL_BUCKET 8u
 
 static struct cuckoo *cuckoo_of(const struct sketch *s)
 {
@@ -38,6 +39,11 @@ static uint64_t bucket_start(const struct cuckoo *c, uint32_t table, uint64_t ha
 static uint64_t find_in_bucket(const struct cuckoo *c, uint32_t table, uint64_t hash, uint8_t byte)
 {
     uint64_t start = bucket_start(c, table, hash);
+    if (unlikely(c->head.bucket_size > SMALL_BUCKET) && c->sketch.fork == NULL) {
+        const uint8_t *data = c->sketch.planes[table].data;
+        const uint8_t *found = memchr(data + start, byte, c->head.bucket_size);
+        return found != NULL ? (uint64_t)(found - data) : NO_PLACE;
+    }
     for (uint64_t at = start; at < start + c->head.bucket_size; at++)
         if (*sketch_at(&c->sketch, table, at) == byte) return at;
     return NO_PLACE;
