@@ -22,11 +22,15 @@ ONLY = os.environ.get("MOON_AMPLIFY_ONLY", "")
 MAXMEMORY_MB, BUDGET_MB, ITERATION_MS = 64, 8, 50
 PATH_MS = 150  # A JSON path may take 16 steps for each byte of its document.
 FRESH_MB_MS = 6  # The kernel takes up to this for each megabyte of a large reply.
+# The short form runs beside other tests on unknown machines, so it counts in steps: in the time that this node needs just now to use
+# up the meter of a command. That is about 20 ms on an idle machine.
+ITERATION_METERS, METER_MS = 25, 20
+USE_UP_METER = [("JSON.SET", "deep", "$", '{"a":' * 100 + "1" + "}" * 100), ("JSON.TYPE", "deep", "$" + "..*" * 9 + ".none"), ("DEL", "deep")]
 SETTINGS = ["--maxmemory", f"{MAXMEMORY_MB}mb", "--maxmemory-policy", "allkeys-lru", "--busy-reply-threshold", 20, "--save", "", "--enable-debug-command", "yes"]
 CAPPED = ["prlimit", f"--as={1500 << 20}", "--core=0"]
 PATIENCE_SECONDS, STALL_SECONDS = 0.3, 20  # A client that waits, or whose query runs in slices, is then disconnected.
 NEIGHBOURS_KEYS = 300
-# docs/reference/limits.md lists these as work that pauses a shard.
+# docs/reference/limits.md lists these, and searches and graph queries inside MULTI or a TXN, as work that pauses a shard.
 MAY_PAUSE = {"lcs", "ts.madd", "eval", "eval_ro"}
 KEY = re.compile(r"[a-z]:[12]\{a\}")
 
@@ -86,15 +90,24 @@ class Victim:
             first, last = first or data[:60], last[-9:] + data[-9:]
         return first
 
+    def longest_ms(self):
+        self.admin.call("PING")
+        return max(map(float, re.findall(rb"pass_max_usec=([\d.]+)", self.admin.call("INFO", "everything")))) / 1000
+
+    def is_too_long(self, longest_ms, more_ms):
+        if FULL or longest_ms <= ITERATION_MS + more_ms:
+            return longest_ms > ITERATION_MS + more_ms
+        self.admin.call("CONFIG", "RESETSTAT")
+        assert "too many steps" in str(self.admin.pipeline(USE_UP_METER)[1])
+        return longest_ms > (ITERATION_METERS + 4 * more_ms / METER_MS) * max(self.longest_ms(), METER_MS)
+
     def harm(self, name, group, requests, may_pause):
         """Returns what the requests have done to the node, or None."""
         self.fill(requests[len(requests) // 2], group)
         self.admin.call("CONFIG", "RESETSTAT")
         Path(f"/proc/{self.node.pid}/clear_refs").write_text("5", "ascii")
         before_mb, reply = resident_mb(self.node, "VmRSS"), self.send(requests)
-        self.admin.call("PING")
-        longest_ms = max(map(float, re.findall(rb"pass_max_usec=([\d.]+)", self.admin.call("INFO", "everything")))) / 1000
-        peak_mb = resident_mb(self.node, "VmHWM")
+        longest_ms, peak_mb = self.longest_ms(), resident_mb(self.node, "VmHWM")
         if reply is None or b"readonly" not in self.admin.call("COMMAND", "INFO", name)[0][2] or name.startswith("ft."):
             self.empty()
         assert self.replica.is_alive(), "the replica has ended: " + self.replica.log_tail()
@@ -102,7 +115,8 @@ class Victim:
         assert self.neighbour.call("DBSIZE") == NEIGHBOURS_KEYS, "the neighbour has lost keys"
         if peak_mb > before_mb + BUDGET_MB and peak_mb - self.idle_mb > 1.25 * MAXMEMORY_MB + BUDGET_MB:
             return f"{peak_mb} MB, {longest_ms:.0f} ms, {reply}"
-        return f"{longest_ms:.0f} ms, {reply}" if longest_ms > ITERATION_MS + PATH_MS * (group == "json") + FRESH_MB_MS * (peak_mb - before_mb) and not may_pause else None
+        more_ms = PATH_MS * (group == "json") + FRESH_MB_MS * max(peak_mb - before_mb, 0)
+        return f"{longest_ms:.0f} ms, {reply}" if not may_pause and self.is_too_long(longest_ms, more_ms) else None
 
     def check_copies(self):
         def digest(node):
