@@ -4,6 +4,7 @@ import math
 import os
 import pathlib
 import random
+import re
 import struct
 
 import pytest
@@ -63,7 +64,13 @@ def test_the_map_keeps_neighbours_and_the_search_is_shown(ui, db):
     expect(ui.card("Words").get_by_role("link")).to_have_count(4)
     ui.sees("a <b>kiwi</b>", card="Hybrid")
     ui.sees("Recall 100 %", card="Vector")
-    ui.sees("Recall 10 %", card="Words")
+    for way in "Words", "Hybrid":
+        expect(ui.card(way)).not_to_contain_text(re.compile("Recall|✓"))
+    ui.fill("Query: words, @tag:{value}, @number:[1 5]", "kiwi (a")
+    ui.click("Search")
+    ui.sees("searched as plain text")
+    ui.sees("a <b>kiwi</b>", card="Hybrid")
+    expect(ui.card("Words").get_by_role("link")).to_have_count(4)
     expect(ui.card("Distance rings").locator(".dot")).to_have_count(50)
     ui.sees("Layer 1", card="HNSW layers")
     ui.page.wait_for_function("() => window.map?.done === 1", timeout=600_000)

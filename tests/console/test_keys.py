@@ -95,6 +95,113 @@ def test_create_edit_and_remove(ui, db, kind, first, change, read, expected):
     assert (db.xlen(key) if kind == "stream" else db.exists(key)) == 0
 
 
+@pytest.mark.parametrize(("create", "theirs", "label"), [
+    ("HSET edited f 1", "HSET edited f 2", "Value"),
+    ("RPUSH edited 1", "LPUSH edited 2", "Element"),
+    ("SADD edited 1 2", "SREM edited 1", "Member"),
+    ("ZADD edited -inf m", "ZADD edited 1e300 m", "Score"),
+    ("ZADD edited 0.1 m 5 n", "ZREM edited m", "Score"),
+    ("VADD edited VALUES 2 1 0 e", 'VSETATTR edited e {"n":2}', "Attributes"),
+    ("ARSET edited 3 a", "ARSET edited 3 b", "Value"),
+    ("TS.ADD edited 5 1e-7", "TS.ADD edited 5 2 ON_DUPLICATE LAST", "Value"),
+])
+def test_an_edit_fails_if_the_item_has_changed_or_the_key_is_gone(ui, db, create, theirs, label):
+    mine = {label: "{}" if label == "Attributes" else "7"}
+    db.execute_command(*create.split())
+    ui.open("browser?key=edited")
+    ui.click("Edit")
+    db.execute_command(*theirs.split())
+    before = db.dump("edited")
+    ui.submit("Save", mine, refused="has changed")
+    assert db.dump("edited") == before
+    db.delete("edited")
+    ui.submit("Save", refused="has expired or was deleted")
+    assert not db.exists("edited")
+    db.execute_command(*create.split())
+    ui.submit("Save")
+    db.delete("edited")
+
+
+def test_adding_brings_no_key_back(ui, db):
+    db.hset("session", "user", 1)
+    ui.open("browser?key=session")
+    ui.click("Add field")
+    db.delete("session")
+    ui.submit("Add", {"Field": "role", "Value": "admin"}, refused="has expired or was deleted")
+    assert not db.exists("session")
+
+
+def test_the_tree_of_a_document(ui, db):
+    def row(path):
+        return ui.card("Tree").get_by_role("group", name=path, exact=True)
+
+    odd = r'$["a \"b\", [c]:\\"]'
+    db.execute_command("JSON.SET", "tree", "$", r'{"id":12345678901234567890,"a \"b\", [c]:\\":[1,{"x":"<b>"}],"":{},"n":1}')
+    ui.open("browser?key=tree")
+    expect(row('$["id"]')).to_contain_text("12345678901234567890")
+    row(odd).get_by_role("button", expanded=False).click()
+    ui.click("Edit", row(f"{odd}[0]"))
+    db.execute_command("JSON.NUMINCRBY", "tree", "$.n", 1)
+    ui.submit("Save", {"JSON": "one"}, refused="This is not JSON")
+    ui.submit("Save", {"JSON": '"one"'})
+    expect(row(f"{odd}[0]")).to_contain_text('"one"')
+    ui.click("Add", row(odd))
+    ui.submit("Add", {"JSON": "null"})
+    ui.click("Add", row('$[""]'))
+    ui.submit("Add", {"Name": "é.*", "JSON": "[]"})
+    expect(row('$[""]')).to_contain_text("1 member")
+    ui.audit("json-tree")
+    ui.click("Add", row("$"))
+    ui.submit("Add", {"Name": "n", "JSON": "0"}, refused="exists already")
+    ui.click("Cancel", ui.dialog)
+    ui.click("Remove", row(f"{odd}[1]"))
+    ui.submit("Remove")
+    expect(row(odd)).to_contain_text("2 elements")
+    assert db.eval("return redis.call('JSON.GET', KEYS[1])", 1, "tree").decode() == (
+        r'{"id":12345678901234567890,"a \"b\", [c]:\\":["one",null],"":{"é.*":[]},"n":2}')
+    ui.click("Remove", row(f"{odd}[0]"))
+    db.execute_command("JSON.ARRINSERT", "tree", odd, 0, 0)
+    ui.submit("Remove", refused="the value has changed")
+    db.delete("tree")
+
+
+def test_a_sorted_set_in_both_orders(ui, db):
+    db.zadd("ranks", {f"player-{n}": n for n in range(150)})
+    ui.open("browser?key=ranks")
+    first = ui.card("Key").locator("tbody td").first
+    expect(first).to_have_text("player-0")
+    ui.click("Next")
+    ui.click("Highest first")
+    expect(first).to_have_text("player-149")
+    ui.audit("sorted-set")
+    ui.click("Next")
+    expect(first).to_have_text("player-49")
+    db.delete("ranks")
+
+
+def test_pending_entries_are_acknowledged_and_claimed(ui, db):
+    for n in range(1, 53):
+        db.xadd("work", {"job": n}, id=f"{n}-0")
+    db.xgroup_create("work", "packers", 0)
+    db.xreadgroup("packers", "first", {"work": ">"})
+    db.xdel("work", "3-0")
+    ui.open("browser?key=work")
+    ui.sees("(deleted from the stream)", card="Pending entries")
+    ui.audit("pending-entries")
+    ui.click("Acknowledge")
+    ui.submit("Acknowledge")
+    expect(ui.card("Pending entries").locator("tbody td").first).to_have_text("2-0")
+    ui.click("Claim")
+    ui.submit("Claim", {"New consumer": "second"})
+    assert [(entry["message_id"], entry["consumer"]) for entry in db.xpending_range("work", "packers", "-", "+", 1)] == [(b"2-0", b"second")]
+    ui.click("Next", ui.card("Pending entries"))
+    expect(ui.card("Pending entries").locator("tbody td").first).to_have_text("52-0")
+    ui.click("Claim")
+    db.xack("work", "packers", "52-0")
+    ui.submit("Claim", {"New consumer": "second"}, refused="Not claimed")
+    db.delete("work")
+
+
 def test_a_list_that_moved_is_not_edited_by_index(ui, db):
     db.rpush("jobs", *(f"job-{n}" for n in range(150)))
     ui.open("browser?key=jobs")
@@ -102,7 +209,7 @@ def test_a_list_that_moved_is_not_edited_by_index(ui, db):
     ui.sees("job-149")
     ui.click("Remove")
     db.lpop("jobs")
-    ui.submit("Remove", refused="the list has changed")
+    ui.submit("Remove", refused="the element has changed")
     assert db.llen("jobs") == 149
 
 

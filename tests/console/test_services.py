@@ -4,6 +4,7 @@ import redis
 from playwright.sync_api import expect
 
 from driver import start_node
+from moonlib.together import until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
@@ -150,3 +151,35 @@ def test_change_stream(ui, db):
     ui.click("Drop")
     ui.submit("Drop")
     assert db.execute_command("CDC.SLOT LIST") == []
+
+
+def test_channels_are_listed_heard_and_published_to(ui, db):
+    with db.pubsub(ignore_subscribe_messages=True) as theirs:
+        theirs.subscribe("news.sky")
+        theirs.ssubscribe("orders")
+        ui.open("pubsub")
+        ui.sees("2 channels, 0 patterns", card="Channels")
+        ui.fill("Channel, or a pattern such as news.*", "news.*")
+        ui.click("Listen")
+        ui.sees("Waiting for a message")
+        db.publish("news.sea", b"<b>tide</b>\xff")
+        ui.sees(r"<b>tide</b>\xff", card="Messages")
+        ui.click("Publish", ui.card("Channels"))
+        ui.submit("Publish", {"Message": '{"moon": "full"}'})
+        assert next(theirs.listen())["data"] == b'{"moon": "full"}'
+        ui.sees("2 received")
+        ui.audit("pubsub")
+        ui.click("Listen", ui.card("Channels").get_by_role("row", name="orders"))
+        ui.sees("Waiting for a message")
+        for n in range(300):
+            db.spublish("orders", n)
+        ui.sees("300 received, the last 200 kept")
+        ui.click("Stop")
+        until(lambda: db.pubsub_shardnumsub("orders") == [(b"orders", 1)])
+
+
+def test_an_example_of_the_manual_can_be_pasted(ui, db):
+    ui.open("console")
+    ui.run("> RPUSH pasted a \\\n  b")
+    ui.sees("(integer) 2")
+    assert db.lrange("pasted", 0, -1) == [b"a", b"b"] and db.delete("pasted")

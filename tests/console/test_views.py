@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 VIEWS = {"overview": "XADD", "cluster": "not in a cluster", "browser?key=orders": "shipping", "search": "Vector map", "backups": "keeps no WAL",
          "memory": "product:*", "activity": "shop", "settings": "appendfsync", "help": "ACL SETUSER",
          "queues": "No queue found", "history": "No history is kept", "changes": "appendonly yes", "transactions": "No transaction is open",
-         "workspaces": "No workspace found"}
+         "workspaces": "No workspace found", "pubsub": "No channel has a subscriber"}
 
 
 def test_overview_is_small_and_live(ui, db):

@@ -1,6 +1,6 @@
 // Requests to the admin port.
 import type { Command } from "./commandLine";
-import { has, list, type Reply } from "./reply";
+import { has, type Reply } from "./reply";
 import { Store } from "./store";
 
 export const API = "/api/v1";
@@ -66,4 +66,6 @@ export function checked(reply: Reply = null): Reply {
 /** Like batch, but the first error is thrown. */
 export const callAll = async (commands: Command[]) => (await batch(commands)).map(checked);
 export const call = async (...command: Command) => checked((await batch([command]))[0]);
-export const transaction = async (commands: Command[]) => list((await callAll([["MULTI"], ...commands, ["EXEC"]])).at(-1)).map(checked);
+
+/** A connection that stays, for the keys and channels of the whole cluster. */
+export const openSocket = () => new WebSocket(`${location.origin.replace("http", "ws")}${API}/ws?scope=cluster`);

@@ -47,6 +47,12 @@ export const VIEWS: View[] = [
     component: lazy(() => import("../views/queues/Queues")),
   },
   {
+    id: "pubsub",
+    title: "Pub/sub",
+    icon: "M8 8h.1M5.5 5.5a3.5 3.5 0 0 0 0 5M10.5 5.5a3.5 3.5 0 0 1 0 5M3.3 3.3a6.6 6.6 0 0 0 0 9.4M12.7 3.3a6.6 6.6 0 0 1 0 9.4",
+    component: lazy(() => import("../views/pubsub/PubSub")),
+  },
+  {
     id: "history",
     title: "History",
     icon: "M2.5 9a5.6 5.6 0 1 0 .8-4M2.5 2v3.5H6M8 5.5V8l2 1",

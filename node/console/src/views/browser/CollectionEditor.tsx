@@ -1,15 +1,16 @@
 import { useState } from "react";
-import { call, transaction } from "../../lib/api";
+import { call } from "../../lib/api";
 import { type Bytes, display } from "../../lib/bytes";
 import { summarize } from "../../lib/decode";
 import { clip, duration, plural } from "../../lib/format";
 import { useQuery } from "../../lib/hooks";
 import { num, record } from "../../lib/reply";
-import { LinkButton, Loaded, QueryBar } from "../../ui/basics";
+import { LinkButton, Loaded, QueryBar, Segments } from "../../ui/basics";
 import { Decoded } from "../../ui/Decoded";
 import { Form, openDialog, toast } from "../../ui/dialogs";
 import { type Column, Table } from "../../ui/Table";
 import type { Collection, Item, Page } from "./collections";
+import { changed, edit, type Expectation } from "./edit";
 import { readValues, ValueInput } from "./ValueInput";
 
 interface Props {
@@ -18,10 +19,13 @@ interface Props {
   onEdit: () => void;
 }
 
+const asRead = (kind: Collection, item: Item): Expectation => ({ test: kind.unchanged, seen: item, otherwise: changed(kind.noun) });
+
 function addItem({ name, kind, onEdit }: Props) {
   async function add(values: Item) {
-    const reply = await call(...kind.add(name, values));
-    if (reply === 0 && !kind.lengthField) throw new Error(`This ${kind.noun} exists already. Edit it instead.`);
+    const otherwise = `This ${kind.noun} exists already. Edit it instead.`;
+    const reply = await edit(name, [kind.add(name, values)], { test: kind.absent ?? "true", seen: [values[0], ""], otherwise });
+    if (reply === 0 && !kind.lengthField) throw new Error(otherwise);
     onEdit();
   }
   openDialog(
@@ -42,7 +46,7 @@ function openItem({ name, kind, onEdit }: Props, item: Item) {
     <Form
       action="Save"
       disabled={!update}
-      onSubmit={(field) => update && transaction(update(name, item, readValues(field, [label])[0])).then(onEdit)}
+      onSubmit={(field) => update && edit(name, update(name, item, readValues(field, [label])[0]), asRead(kind, item)).then(onEdit)}
     >
       <Decoded value={item[columns.length - 1] ?? ""} />
       <ValueInput label={label} initial={item[columns.length - 1]} rows={10} readOnly={!update} />
@@ -53,7 +57,7 @@ function openItem({ name, kind, onEdit }: Props, item: Item) {
 function removeItem({ name, kind, onEdit }: Props, item: Item) {
   openDialog(
     `Remove this ${kind.noun}`,
-    <Form danger action="Remove" onSubmit={() => call(...kind.remove(name, item)).then(onEdit)}>
+    <Form danger action="Remove" onSubmit={() => edit(name, kind.remove(name, item), asRead(kind, item)).then(onEdit)}>
       <code>{clip(item.map(display).join("  "))}</code>
     </Form>,
   );
@@ -89,11 +93,12 @@ function Items({ page: { items, ttls = [] }, ...props }: Props & { page: Page })
 
 export function CollectionEditor({ name, kind, onEdit }: Props) {
   const [{ pattern, cursors }, setPlace] = useState({ pattern: "", cursors: [] as Bytes[] });
+  const [order, setOrder] = useState(kind.orders?.[0] ?? "");
   const length = useQuery(async () => {
     const reply = await call(kind.lengthCommand, name);
     return num(kind.lengthField ? record(reply)[kind.lengthField] : reply);
   }, [name]);
-  const page = useQuery(() => kind.read(name, cursors.at(-1), pattern), [name, cursors, pattern]);
+  const page = useQuery(() => kind.read(name, cursors.at(-1), pattern, order === kind.orders?.[1]), [name, cursors, pattern, order]);
   const next = page.data?.next;
   const props = {
     name,
@@ -106,10 +111,15 @@ export function CollectionEditor({ name, kind, onEdit }: Props) {
     },
   };
   const find = (typed: string) => setPlace({ pattern: !typed || /[*?[]/.test(typed) ? typed : `*${typed}*`, cursors: [] });
+  function sort(chosen: string) {
+    setOrder(chosen);
+    setPlace({ pattern, cursors: [] });
+  }
   return (
     <>
-      <div className="toolbar">
+      <div className="toolbar wrapping">
         <span className="dim grow">{plural(length.data ?? NaN, kind.noun)}</span>
+        {kind.orders && !pattern && <Segments label="Order" options={kind.orders} value={order} onChange={sort} />}
         {kind.searchable && <QueryBar label={`Find a ${kind.noun}`} initial="" action="Find" onSubmit={find} />}
         {(next || cursors.length > 0) && (
           <>

@@ -7,13 +7,12 @@ import { useQuery } from "../../lib/hooks";
 import { list, num } from "../../lib/reply";
 import { Empty, Loaded, QueryBar } from "../../ui/basics";
 import { Form, toast } from "../../ui/dialogs";
+import { edit } from "./edit";
+import { checkedJson, unchanged } from "./json";
+import { JsonTree } from "./JsonTree";
 import { readValues, ValueInput } from "./ValueInput";
 
 const EDITABLE_BYTES = 512 * 1024;
-const SET_IF_UNCHANGED =
-  "if redis.call('JSON.GET', KEYS[1], ARGV[1]) ~= ARGV[2] then " +
-  "return redis.error_reply('ERR the value has changed since it was opened: copy your text, then refresh') end " +
-  "return redis.call('JSON.SET', KEYS[1], ARGV[1], ARGV[3])";
 
 /** `found` is the array of all matches, as text; it is missing if they are too large. */
 async function read(name: Bytes, path: string) {
@@ -27,12 +26,13 @@ async function read(name: Bytes, path: string) {
 export function JsonEditor({ name, onEdit }: { name: Bytes; onEdit: () => void }) {
   const [typed, setTyped] = useState("$");
   const query = useQuery(() => read(name, typed), [name, typed]);
-  async function save(path: string, old: string, value: Bytes) {
-    await call("EVAL", SET_IF_UNCHANGED, 1, name, path, old, value);
+  function saved() {
     toast("Saved");
     query.reload();
     onEdit();
   }
+  const save = (path: string, text: string, value: Bytes) =>
+    edit(name, [["JSON.SET", name, path, checkedJson(value)]], unchanged({ path, text })).then(saved);
   return (
     <>
       <div className="toolbar">
@@ -43,20 +43,27 @@ export function JsonEditor({ name, onEdit }: { name: Bytes; onEdit: () => void }
           found === undefined ? (
             <Empty title={`${size(total)} are too much to edit here`}>Open a path within it.</Empty>
           ) : (
-            <Form
-              key={path + found}
-              action="Save"
-              disabled={matches !== 1 || query.loading}
-              onSubmit={(field) => save(path, found, readValues(field, ["Value"])[0])}
-            >
-              <ValueInput
-                label="Value"
-                initial={indentJson(matches === 1 ? found.slice(1, -1) : found)}
-                rows={18}
-                readOnly={matches !== 1}
-              />
-              <p>{matches === 1 ? "Saving keeps the TTL." : `The path has ${plural(matches, "value")}. A path with one can be edited.`}</p>
-            </Form>
+            <>
+              {matches === 1 && /^\[[[{]/.test(found) && (
+                <JsonTree name={name} node={{ path, label: path, text: found.slice(1, -1) }} onEdit={saved} />
+              )}
+              <Form
+                key={path + found}
+                action="Save"
+                disabled={matches !== 1 || query.loading}
+                onSubmit={(field) => save(path, found.slice(1, -1), readValues(field, ["Value"])[0])}
+              >
+                <ValueInput
+                  label="Value"
+                  initial={indentJson(matches === 1 ? found.slice(1, -1) : found)}
+                  rows={12}
+                  readOnly={matches !== 1}
+                />
+                <p>
+                  {matches === 1 ? "Saving keeps the TTL." : `The path has ${plural(matches, "value")}. A path with one can be edited.`}
+                </p>
+              </Form>
+            </>
           )
         }
       </Loaded>

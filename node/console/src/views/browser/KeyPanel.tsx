@@ -1,16 +1,15 @@
 import { useState } from "react";
-import { call, checked } from "../../lib/api";
+import { checked } from "../../lib/api";
 import { type Bytes, display, escapeBytes } from "../../lib/bytes";
 import { clip, duration, size } from "../../lib/format";
 import { useQuery } from "../../lib/hooks";
-import { list, record, text } from "../../lib/reply";
 import { href } from "../../lib/route";
-import { Card, Empty, Loaded } from "../../ui/basics";
+import { Empty, Loaded } from "../../ui/basics";
 import { confirmCommand, openDialog } from "../../ui/dialogs";
-import { Table } from "../../ui/Table";
 import { QueuePanel } from "../queues/QueuePanel";
 import { CollectionEditor } from "./CollectionEditor";
 import { COLLECTIONS } from "./collections";
+import { ConsumerGroups } from "./ConsumerGroups";
 import { JsonEditor } from "./JsonEditor";
 import { ExpiryForm, RenameForm } from "./keyForms";
 import { Series } from "./Series";
@@ -84,25 +83,5 @@ function Editor({ type, ...props }: Props & { type: string }) {
     <Empty title={`There is no editor for the type ${type}`}>
       <a href={href("console")}>Use its commands in the console</a>
     </Empty>
-  );
-}
-
-function ConsumerGroups({ name }: { name: Bytes }) {
-  const { data: groups = [] } = useQuery(async () => list(await call("XINFO", "GROUPS", name)).map(record), [name], 5000);
-  return (
-    groups.length > 0 && (
-      <Card title="Consumer groups">
-        <Table
-          rows={groups}
-          columns={[
-            ["Group", (row) => text(row.name), "mono wide"],
-            ["Consumers", (row) => text(row.consumers), "right"],
-            ["Pending", (row) => text(row.pending), "right"],
-            ["Lag", (row) => text(row.lag), "right"],
-            ["Last delivered", (row) => text(row["last-delivered-id"]), "mono right"],
-          ]}
-        />
-      </Card>
-    )
   );
 }

@@ -7,6 +7,7 @@ import { useQuery } from "../../lib/hooks";
 import { list, num, pairs, type Reply, text } from "../../lib/reply";
 import { Card, Facts, Loaded, Problem, QueryBar } from "../../ui/basics";
 import { Form, openDialog, toast } from "../../ui/dialogs";
+import { edit } from "./edit";
 import { readValues, ValueInput } from "./ValueInput";
 
 interface Kind {
@@ -90,7 +91,7 @@ export function Sketch({ name, kind, onEdit }: { name: Bytes; kind: Kind; onEdit
   const summary = useQuery(async () => kind.summary?.read(name) ?? [], [name, edits]);
   const answer = useQuery(async () => (asked === undefined ? "" : kind.answer(await call(...kind.ask(name, asked)))), [asked, edits]);
   async function change(command: Command, isRemoval: boolean) {
-    if (!(await call(...command)) && isRemoval) throw new Error("This item is not in the filter.");
+    if (!(await edit(name, [command])) && isRemoval) throw new Error("This item is not in the filter.");
     toast("Saved");
     setEdits(edits + 1);
     onEdit();

@@ -6,6 +6,7 @@ import { bytes, num } from "../../lib/reply";
 import { LinkButton, Loaded } from "../../ui/basics";
 import { Decoded } from "../../ui/Decoded";
 import { Form, toast, toastError } from "../../ui/dialogs";
+import { changed, GONE } from "./edit";
 import { readValues, ValueInput } from "./ValueInput";
 
 const EDITABLE_BYTES = 512 * 1024;
@@ -34,7 +35,7 @@ export function StringEditor({ name, onEdit }: { name: Bytes; onEdit: () => void
   const query = useQuery(() => read(name), [name]);
   async function save(old: Bytes, value: Bytes) {
     if ((await call("SET", name, value, "IFEQ", old, "KEEPTTL")) === null)
-      throw new Error("Not saved: the value has changed since it was opened. Copy your text, then refresh.");
+      throw new Error((await call("EXISTS", name)) ? changed("value") : GONE);
     toast("Saved");
     query.reload();
     onEdit();

@@ -25,27 +25,31 @@ export interface Collection {
   note?: (items: Item[]) => { title: string; cells: (string | undefined)[] } | undefined;
   /** Whether `read` takes a pattern. */
   searchable?: boolean;
-  read: (key: Bytes, cursor: Bytes | undefined, pattern: string) => Promise<Page>;
+  /** The names of its usual order and of the reverse, if `read` has both. */
+  orders?: [string, string];
+  read: (key: Bytes, cursor: Bytes | undefined, pattern: string, isReversed: boolean) => Promise<Page>;
+  /** Tells in Lua whether the item is still as it was read: see edit.ts. */
+  unchanged: string;
   /** What a new item is asked for. */
   inputs: string[];
   /** A reply of 0 says that the item was there. */
   add: (key: Bytes, values: Item) => Command;
-  /** Replaces the last column, in a transaction. */
+  /** Tells in Lua whether there is no such item yet, if `add` would replace one. */
+  absent?: string;
+  /** Replaces the last column. */
   update?: (key: Bytes, item: Item, value: Bytes) => Command[];
-  remove: (key: Bytes, item: Item) => Command;
+  remove: (key: Bytes, item: Item) => Command[];
 }
 
 const PAGE = 100;
 const EMPTY_SCANS_MAX = 50;
 
-// An index means another element once somebody pushes or pops, so these scripts compare before they write.
-const IF_UNCHANGED =
-  "if redis.call('LINDEX', KEYS[1], ARGV[1]) ~= ARGV[2] then return redis.error_reply('ERR the list has changed: refresh it') end";
-const LIST_SET = `${IF_UNCHANGED} redis.call('LSET', KEYS[1], ARGV[1], ARGV[3])`;
-const LIST_REMOVE = `${LIST_SET} redis.call('LREM', KEYS[1], 1, ARGV[3])`;
+const reading = (command: string) => `redis.call('${command}', KEYS[1], ARGV[1])`;
+/** A number may be written in more than one way. */
+const isSameNumber = (read: string) => `(function(now) return now == ARGV[2] or (tonumber(now) or 0/0) == tonumber(ARGV[2]) end)(${read})`;
+const SAMPLE = "(redis.call('TS.RANGE', KEYS[1], ARGV[1], ARGV[1])[1] or {0, {}})[2]";
 
 const LAST_INDEX = "18446744073709551614";
-const ARRAY_ADD = "if redis.call('ARGET', KEYS[1], ARGV[1]) then return 0 end return redis.call('ARSET', KEYS[1], ARGV[1], ARGV[2])";
 
 async function scanItems(command: string, key: Bytes, cursor: Bytes = "0", pattern = ""): Promise<Page> {
   for (let tries = 1; ; tries++) {
@@ -75,9 +79,10 @@ export const COLLECTIONS: Record<string, Collection> = {
       const fields = page.items.map(([field]) => field);
       return { ...page, ttls: fields.length ? list(await call("HPTTL", key, "FIELDS", fields.length, ...fields)).map(num) : [] };
     },
+    unchanged: `${reading("HGET")} == ARGV[2]`,
     add: (key, [field, value]) => ["HSETNX", key, field, value],
     update: (key, [field], value) => [["HSETEX", key, "KEEPTTL", "FIELDS", 1, field, value]],
-    remove: (key, [field]) => ["HDEL", key, field],
+    remove: (key, [field]) => [["HDEL", key, field]],
   },
   list: {
     noun: "element",
@@ -88,9 +93,17 @@ export const COLLECTIONS: Record<string, Collection> = {
       const elements = list(await call("LRANGE", key, cursor, Number(cursor) + PAGE));
       return rangePage(elements.map((element, i) => [String(Number(cursor) + i), bytes(element)]));
     },
+    unchanged: `${reading("LINDEX")} == ARGV[2]`,
     add: (key, [element]) => ["RPUSH", key, element],
-    update: (key, item, value) => [["EVAL", LIST_SET, 1, key, ...item, value]],
-    remove: (key, item) => ["EVAL", LIST_REMOVE, 1, key, ...item, `removed-${crypto.getRandomValues(new Uint32Array(4)).join("-")}`],
+    update: (key, [index], value) => [["LSET", key, index, value]],
+    // No command removes by index, so the element first becomes one that no other equals.
+    remove(key, [index]) {
+      const unique = `removed-${crypto.getRandomValues(new Uint32Array(4)).join("-")}`;
+      return [
+        ["LSET", key, index, unique],
+        ["LREM", key, 1, unique],
+      ];
+    },
   },
   set: {
     noun: "member",
@@ -99,6 +112,7 @@ export const COLLECTIONS: Record<string, Collection> = {
     inputs: ["Member"],
     searchable: true,
     read: (key, cursor, pattern) => scanItems("SSCAN", key, cursor, pattern),
+    unchanged: `${reading("SISMEMBER")} == 1`,
     add: (key, [member]) => ["SADD", key, member],
     // Adds first: a set that is empty for a moment loses its TTL.
     update: (key, [member], value) =>
@@ -108,7 +122,7 @@ export const COLLECTIONS: Record<string, Collection> = {
             ["SADD", key, value],
             ["SREM", key, member],
           ],
-    remove: (key, [member]) => ["SREM", key, member],
+    remove: (key, [member]) => [["SREM", key, member]],
   },
   zset: {
     noun: "member",
@@ -121,18 +135,20 @@ export const COLLECTIONS: Record<string, Collection> = {
         ? { title: "As a place (longitude, latitude)", cells: items.map(([, score]) => placeOf(Number(score))) }
         : undefined,
     searchable: true,
-    async read(key, cursor = "0", pattern) {
+    orders: ["Lowest first", "Highest first"],
+    async read(key, cursor = "0", pattern, isReversed) {
       if (pattern) return scanItems("ZSCAN", key, cursor, pattern);
       const end = Number(cursor) + PAGE;
-      const members = list(await call("ZRANGE", key, cursor, end, "WITHSCORES")).map(list);
+      const members = list(await call("ZRANGE", key, cursor, end, ...(isReversed ? ["REV"] : []), "WITHSCORES")).map(list);
       return rangePage(
         members.map(([member, score]) => [bytes(member), text(score)]),
         () => String(end),
       );
     },
+    unchanged: isSameNumber(reading("ZSCORE")),
     add: (key, [member, score]) => ["ZADD", key, "NX", display(score).trim(), member],
     update: (key, [member], score) => [["ZADD", key, display(score).trim(), member]],
-    remove: (key, [member]) => ["ZREM", key, member],
+    remove: (key, [member]) => [["ZREM", key, member]],
   },
   stream: {
     noun: "entry",
@@ -143,8 +159,9 @@ export const COLLECTIONS: Record<string, Collection> = {
       const entries = list(await call("XREVRANGE", key, cursor, "-", "COUNT", PAGE + 1)).map(list);
       return rangePage(entries.map(([id, fields]) => [text(id), formatCommand(list(fields).map(bytes))]));
     },
+    unchanged: "#redis.call('XRANGE', KEYS[1], ARGV[1], ARGV[1]) == 1",
     add: (key, [fields]) => ["XADD", key, "*", ...parseCommands(display(fields)).flat()],
-    remove: (key, [id]) => ["XDEL", key, id],
+    remove: (key, [id]) => [["XDEL", key, id]],
   },
   vectorset: {
     noun: "element",
@@ -159,12 +176,14 @@ export const COLLECTIONS: Record<string, Collection> = {
         ([name]) => fromRaw(`[${toRaw(name)}`),
       );
     },
+    unchanged: `${reading("VISMEMBER")} == 1 and (${reading("VGETATTR")} or '') == ARGV[2]`,
+    absent: `${reading("VISMEMBER")} == 0`,
     add(key, [name, vector]) {
       const values = display(vector).match(/[^\s,[\]]+/g) ?? [];
       return ["VADD", key, "VALUES", values.length, ...values, name];
     },
     update: (key, [name], attributes) => [["VSETATTR", key, name, attributes]],
-    remove: (key, [name]) => ["VREM", key, name],
+    remove: (key, [name]) => [["VREM", key, name]],
   },
   array: {
     noun: "element",
@@ -175,9 +194,11 @@ export const COLLECTIONS: Record<string, Collection> = {
       const found = list(await call("ARSCAN", key, cursor, LAST_INDEX, "LIMIT", PAGE + 1)).map(list);
       return rangePage(found.map(([index, value]) => [text(index), bytes(value)]));
     },
-    add: (key, [index, value]) => ["EVAL", ARRAY_ADD, 1, key, index, value],
+    unchanged: `${reading("ARGET")} == ARGV[2]`,
+    absent: `not ${reading("ARGET")}`,
+    add: (key, [index, value]) => ["ARSET", key, index, value],
     update: (key, [index], value) => [["ARSET", key, index, value]],
-    remove: (key, [index]) => ["ARDEL", key, index],
+    remove: (key, [index]) => [["ARDEL", key, index]],
   },
   "TSDB-TYPE": {
     noun: "sample",
@@ -190,8 +211,9 @@ export const COLLECTIONS: Record<string, Collection> = {
       const samples = list(await call("TS.REVRANGE", key, "-", cursor, "COUNT", PAGE + 1)).map(list);
       return rangePage(samples.map(([time, value]) => [text(time), text(value)]));
     },
+    unchanged: isSameNumber(`string.lower(${SAMPLE}.ok or '')`),
     add: (key, [time, value]) => ["TS.ADD", key, display(time).trim() || "*", display(value).trim()],
     update: (key, [time], value) => [["TS.ADD", key, time, display(value).trim(), "ON_DUPLICATE", "LAST"]],
-    remove: (key, [time]) => ["TS.DEL", key, time, time],
+    remove: (key, [time]) => [["TS.DEL", key, time, time]],
   },
 };

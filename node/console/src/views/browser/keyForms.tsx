@@ -10,6 +10,7 @@ import { go } from "../../lib/route";
 import { Field, Segments } from "../../ui/basics";
 import { Form } from "../../ui/dialogs";
 import { COLLECTIONS } from "./collections";
+import { GONE } from "./edit";
 import { SKETCHES } from "./Sketch";
 import { JSON_TYPE, nameOfType, typeOfName, TYPES } from "./types";
 import { readValues, ValueInput } from "./ValueInput";
@@ -30,8 +31,12 @@ export const TtlField = ({ initial }: { initial?: string }) => (
 );
 
 export function ExpiryForm({ name, ttl, onDone }: { name: Bytes; ttl: number; onDone: () => void }) {
+  async function save(typed: string) {
+    if (!(await call(...expiryCommand(typed)(name))) && !(await call("EXISTS", name))) throw new Error(GONE);
+    onDone();
+  }
   return (
-    <Form action="Save" onSubmit={(field) => call(...expiryCommand(field("ttl"))(name)).then(onDone)}>
+    <Form action="Save" onSubmit={(field) => save(field("ttl"))}>
       <TtlField initial={ttl >= 0 ? `${Math.ceil(ttl / 1000)} s` : ""} />
     </Form>
   );

@@ -128,7 +128,11 @@ export default function Backups() {
       )}
       {query.data && <OperationCard onEnd={query.reload} />}
       <Card title="Kept backups" hint={place && `in ${place}`}>
-        <Loaded query={query}>{({ backups }) => <Table rows={backups} columns={COLUMNS} empty="No backup yet" />}</Loaded>
+        <Loaded query={query}>
+          {({ backups }) => (
+            <Table rows={backups} columns={COLUMNS} empty={age >= 0 ? "The backups are kept elsewhere" : "No backup yet"} />
+          )}
+        </Loaded>
       </Card>
       <p>
         A folder lies on the machine of the node that serves this console. The setting admin-backup-url names another disk or an S3 bucket.

@@ -1,4 +1,4 @@
-// Ways to search, side by side, each measured against the exact nearest neighbours of the query vector.
+// Ways to search, side by side. Only a search by the vector has a recall, because only it has an exact answer.
 import { type Bytes, display, toRaw } from "../../lib/bytes";
 import { clip, percent } from "../../lib/format";
 import { useKept, useQuery } from "../../lib/hooks";
@@ -49,8 +49,8 @@ function Column({ way: { title, score, find }, exact = [], inputs, span, areKeys
   const query = useKept(useQuery(async () => find?.() ?? null, [...inputs, !find]));
   const wanted = new Set(exact.map(({ key }) => toRaw(key)));
   // A document as near as the last exact one is as good as that one.
-  const isTrue = (hit: Hit) =>
-    wanted.has(toRaw(hit.key)) || (score === "Distance" && hit.score <= (exact.at(-1)?.score ?? -Infinity) + TIE);
+  const isByVector = score === "Distance";
+  const isTrue = (hit: Hit) => isByVector && (wanted.has(toRaw(hit.key)) || hit.score <= (exact.at(-1)?.score ?? -Infinity) + TIE);
   const recall = exact.length && !query.loading ? (query.data?.filter(isTrue).length ?? NaN) / exact.length : NaN;
   const describe = (hit: Hit) => (
     <span className="hit">
@@ -59,7 +59,7 @@ function Column({ way: { title, score, find }, exact = [], inputs, span, areKeys
     </span>
   );
   return (
-    <Card title={title} span={span} actions={query.data && <b>Recall {percent(recall)}</b>}>
+    <Card title={title} span={span} actions={isByVector && query.data && <b>Recall {percent(recall)}</b>}>
       <Loaded query={query}>
         {(found) =>
           found ? (

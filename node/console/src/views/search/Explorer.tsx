@@ -10,7 +10,18 @@ import { Card, LinkButton, Loaded, Problem, QueryBar, Segments, Select } from ".
 import { type Column, KeyLink, Table } from "../../ui/Table";
 import { TimeSlider } from "../../ui/TimeSlider";
 import { Compare, type Way } from "./Compare";
-import { findByWords, findDocuments, findHybrid, historyOf, type Index, namesOf, PAGE, readableFields, spaceOfIndex } from "./indexes";
+import {
+  findByWords,
+  findDocuments,
+  findHybrid,
+  historyOf,
+  type Index,
+  mistakeIn,
+  namesOf,
+  PAGE,
+  readableFields,
+  spaceOfIndex,
+} from "./indexes";
 import { Layers } from "./Layers";
 import { type Effort, probeOf, type Space } from "./space";
 import { VectorMap } from "./VectorMap";
@@ -79,6 +90,7 @@ export function IndexExplorer({ index }: { index: Index }) {
   const [fieldName, setFieldName] = useState(vectorFields[0] ?? "");
   const [asOf, setAsOf] = useState<number>();
   const { effort, controls } = useEffort(asOf);
+  const { data: mistake } = useQuery(() => mistakeIn(index, words), [words]);
   const field = index.fields.find(({ name }) => name === fieldName);
   const space = field && spaceOfIndex(index, field);
   const { data: found, error } = useKept(useQuery(() => findProbe(index, space, words, like), [fieldName, words, like, runs]));
@@ -121,12 +133,13 @@ export function IndexExplorer({ index }: { index: Index }) {
         <AsOf index={index} onChange={setAsOf} />
       </div>
       {error && <Problem>{error}</Problem>}
+      {mistake && <div className="note">This is searched as plain text, because it is no query. {mistake}</div>}
       {space && form !== "Table" ? (
         <>
           <Compare {...{ space, probe, effort, ways, onLike }} inputs={[words, runs]} />
           <small>
             {probe &&
-              `The vector is that of ${probe.name}${like ? "" : ", the best match of the words"}. ✓ marks its exact nearest; recall is their share.`}
+              `The vector is that of ${probe.name}${like ? "" : ", the best match of the words"}. ✓ marks its exact nearest, and recall is their share. Neither says how well a result fits the words.`}
           </small>
         </>
       ) : (

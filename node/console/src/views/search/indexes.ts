@@ -2,6 +2,7 @@
 import { batch, call, checked } from "../../lib/api";
 import { type Bytes, fromArray, toArray, toRaw } from "../../lib/bytes";
 import type { Command } from "../../lib/commandLine";
+import { messageOf } from "../../lib/format";
 import { bytes, isNested, list, num, pairs, record, type Reply, text } from "../../lib/reply";
 import { readVector, writeVector } from "../../lib/vectors";
 import { type Hit, inBatches, type Space } from "./space";
@@ -66,9 +67,24 @@ const titleOf = (index: Index) => readableFields(index).slice(0, 1);
 const inQuery = (field: IndexField) => `@${field.name.replace(/[^\p{L}\p{N}_]/gu, "\\$&")}`;
 const blobOf = (field: IndexField, vector: Float32Array) => fromArray(writeVector(field.dataType, vector));
 
+const isSyntaxError = (error: unknown) => /syntax error/i.test(messageOf(error));
+
+/** What the server has against the syntax of a query, if anything. */
+export const mistakeIn = (index: Index, query: string) =>
+  call("FT.EXPLAIN", index.name, query || "*", "DIALECT", 2).then(
+    () => "",
+    (error) => (isSyntaxError(error) ? messageOf(error) : ""),
+  );
+
+/** Words such as "c++ (cross" are no query, and are then searched as text that a person typed. */
+const callSearch = (index: Index, query: string, ...options: Command) =>
+  call("FT.SEARCH", index.name, query, ...options).catch((error) =>
+    isSyntaxError(error) && !query.includes("=>") ? call("FT.SEARCH", index.name, query, ...options, "LENIENT") : Promise.reject(error),
+  );
+
 async function search(index: Index, query: string, fields: string[], options: Command, asOf?: number) {
   const shown = fields.length ? ["RETURN", fields.length, ...fields] : ["NOCONTENT"];
-  const reply = record(await call("FT.SEARCH", index.name, query, ...options, ...shown, ...(asOf ? ["AS_OF", asOf] : []), "DIALECT", 2));
+  const reply = record(await callSearch(index, query, ...options, ...shown, ...(asOf ? ["AS_OF", asOf] : []), "DIALECT", 2));
   const hits = list(reply.results)
     .map(record)
     .map(({ id, score, extra_attributes }) => {
@@ -105,9 +121,7 @@ export async function findHybrid(
   const [title = field.name] = titleOf(index);
   const options = ["LIMIT", 0, k, "PARAMS", 2, "vector", blobOf(field, vector), "RETURN", 1, title];
   // This form replies with a total, then keys and their fields, then the size of each ranking.
-  const reply = list(
-    await call("FT.SEARCH", index.name, query, "HYBRID", "VECTOR", inQuery(field), "$vector", "FUSION", "RRF", ...options),
-  );
+  const reply = list(await callSearch(index, query, "HYBRID", "VECTOR", inQuery(field), "$vector", "FUSION", "RRF", ...options));
   return pairs(reply.slice(1))
     .filter(([, fields]) => isNested(fields))
     .map(([key, fields]) => ({

@@ -1,5 +1,5 @@
 // A tab of the console: one WebSocket and the transcript of what went over it. It outlives the view.
-import { API } from "../../lib/api";
+import { openSocket } from "../../lib/api";
 import { type Bytes, toRaw } from "../../lib/bytes";
 import { commandDocs, docOfLine, plainWords } from "../../lib/commandDocs";
 import { formatCommand } from "../../lib/commandLine";
@@ -79,7 +79,7 @@ export class Connection {
   }
 
   private connect(): WebSocket {
-    const socket = (this.socket = new WebSocket(`${location.origin.replace("http", "ws")}${API}/ws?scope=cluster`));
+    const socket = (this.socket = openSocket());
     socket.onopen = () => this.unsent.splice(0).forEach((message) => socket.send(message));
     socket.onclose = ({ reason }) => {
       this.close("No reply came. The command may have run.");
