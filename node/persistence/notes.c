@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
+#include "node/config/config.h"
 #include "node/node.h"
 #include "shard/base/log.h"
 #include "shard/base/text_file.h"
@@ -14,7 +15,7 @@
 
 #define PATH_BYTES 1100u
 
-static const char *const names[NOTES] = {"copied", "backup", "archived"};
+static const char *const names[NOTES] = {"copied", "backup", "archived", "unlogged"};
 static _Atomic int64_t notes[NOTES];
 
 void notes_load(const char *dir)
@@ -58,4 +59,12 @@ void note_set(enum note which, int64_t us)
 {
     if (atomic_exchange(&notes[which], us) != us && thread_start("notes", save, NULL, NULL) != 0)
         log_verbose("notes", "the notes are not written: their thread did not start");
+}
+
+bool note_unlogged(bool has_data)
+{
+    if (!config.appendonly && notes[NOTE_UNLOGGED] == 0)
+        note_set(NOTE_UNLOGGED, clock_wall_us(&clock_real));
+    if (config.appendonly && has_data) note_set(NOTE_UNLOGGED, 0);
+    return notes[NOTE_UNLOGGED] != 0;
 }

@@ -1,5 +1,6 @@
 """No old, empty or foreign copy wins: damaged disks in a group, and a second site that takes over and gives back."""
 import os
+import pathlib
 import shutil
 import signal
 
@@ -86,6 +87,27 @@ def test_a_lone_primary_without_its_wal_waits_for_the_disk_or_for_consent(tmp_pa
         node.start()  # A group without keys needs no consent.
         done("health", "--wait", "60s", "-p", node.port)
         assert node.call("SET", "k", 1) == b"OK"
+
+
+def is_noted_as_unlogged(node):
+    notes = pathlib.Path(node.folder, "notes")
+    return notes.exists() and "unlogged 0\n" not in notes.read_text()
+
+
+def test_a_primary_that_kept_no_wal_misses_none_until_it_has_had_one():
+    with start_cluster(primaries=1, appendonly="no") as cluster:
+        node, = cluster.nodes
+        cluster.wait_ok()
+        soon(lambda: is_noted_as_unlogged(node))
+        node.kill()
+        node.start(appendonly="yes")
+        soon(lambda: not node.error("SET", "k", 1))
+        soon(lambda: not is_noted_as_unlogged(node))
+        node.kill()
+        shutil.rmtree(os.path.join(node.folder, "log"))
+        node.start()
+        soon(lambda: group_info(node)["recovery"] == "unproven")
+        assert "CLUSTERDOWN" in node.error("GET", "k")
 
 
 def test_health_warns_of_a_ca_that_ends_before_its_certificates(tmp_path):

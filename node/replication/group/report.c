@@ -4,6 +4,7 @@
 
 #include "node/admin/info.h"
 #include "node/cluster/group.h"
+#include "node/persistence/notes.h"
 #include "node/replication/group/primary.h"
 #include "node/replication/group/replica.h"
 #include "node/replication/role.h"
@@ -62,11 +63,12 @@ static void report_started(struct group_report *out)
     for (uint32_t i = 0; i < node.shards; i++)
         if (flow__worker(i)->obeyed < out->serial) out->serial = flow__worker(i)->obeyed;
     out->intact = !flows.loading;
-    out->persistent = stat_get(&node.workers[0]->shard.log_stats.is_on) != 0;
     out->disk_failed = atomic_load(&node.shared.refusing) != 0;
     out->disk_low = (atomic_load(&node.role_limits) & ROLE_DISK_LOW) != 0;
     out->stalled = is_stalled();
     if (out->intact) flow__lineage(&out->lineage);
+    bool unlogged = note_unlogged(out->intact && (out->lineage.flags & LINEAGE_BLANK) == 0);
+    out->persistent = stat_get(&node.workers[0]->shard.log_stats.is_on) != 0 && !unlogged;
     out->position = (struct group_position){out->lineage.history, lineage_offset(&out->lineage)};
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++) {
         struct flow_feed *feed = flow_primary.feeds[i];

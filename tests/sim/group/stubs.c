@@ -8,6 +8,7 @@
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
 #include "node/persistence/dump.h"
+#include "node/persistence/notes.h"
 #include "node/replication/role.h"
 #include "shard/script/script.h"
 #include "tests/sim/group/process_priv.h"
@@ -90,5 +91,11 @@ void ask_replay_ends(uint64_t shards)
 bool ask_holds_replay(bool is_urgent)
 {
     (void)is_urgent;
+    return false;
+}
+
+bool note_unlogged(bool has_data)
+{
+    (void)has_data; /* A simulated node never changes `appendonly`. */
     return false;
 }
