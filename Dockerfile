@@ -12,7 +12,7 @@ FROM $BASE
 LABEL org.opencontainers.image.title="Moon" \
       org.opencontainers.image.description="In-memory database that speaks the Redis protocol"
 RUN apt-get update && apt-get install -y --no-install-recommends libjemalloc2 liburing2 libssl3 liblz4-1 libstemmer0d libutf8proc2 \
-    libpcre2-8-0 libprotobuf-c1 libraft2 libhttp-parser2.9 libxxhash0 libedit2 libcurl4 libjavascriptcoregtk-4.1-0 \
+    libpcre2-8-0 libprotobuf-c1 libraft2 libhttp-parser2.9 libxxhash0 libedit2 libexpat1 libcurl4 libjavascriptcoregtk-4.1-0 \
     ca-certificates && rm -rf /var/lib/apt/lists/*
 COPY --from=build /src/build/release/moon /src/build/release/moonctl /usr/local/bin/
 COPY deploy/container-entry /usr/local/bin/

@@ -11,7 +11,8 @@
 
 #define OPTIONS_MAX 64u
 #define ACTIONS_MAX 16u
-#define SECONDS_MAX 2e6 /* as milliseconds it fits an int */
+#define SECONDS_MAX                                                                                \
+    2e6 /* for options without a limit of their own: as milliseconds it fits an int */
 #define NAME_BYTES_MAX 64u
 
 static const char *value_name(const struct args_option *o)
@@ -119,15 +120,15 @@ static bool read_seconds(const struct args_option *o, const char *text)
     static const struct {
         const char *name;
         double seconds;
-    } units[] = {{"", 1},     {"ms", 1e-3}, {"s", 1},    {"m", 60},
-                 {"min", 60}, {"h", 3600},  {"d", 86400}};
+    } units[] = {{"", 1},     {"ms", 1e-3}, {"s", 1},     {"m", 60},
+                 {"min", 60}, {"h", 3600},  {"d", 86400}, {"w", 604800}};
     size_t digits = strspn(text, "0123456789.");
     double v = 0;
     if (!num_parse_double(bytes_view(text, digits), &v)) return false;
     for (size_t i = 0; i < COUNT_OF(units); i++) {
         if (!bytes_is(bytes_of(text + digits), units[i].name)) continue;
         *(double *)o->target = v *= units[i].seconds;
-        return v <= SECONDS_MAX && in_range(o, v);
+        return (o->max > 0 || v <= SECONDS_MAX) && in_range(o, v);
     }
     return false;
 }

@@ -19,7 +19,7 @@ struct args_option {
     const char *name; /* without dashes */
     enum args_kind kind;
     void *target;    /* of the type that kind names; keeps its value when the option is absent */
-    double min, max; /* U64, U32, DOUBLE: inclusive; both 0: any value of the type */
+    double min, max; /* of numbers and seconds: inclusive; both 0: any value of the type */
     const char *const *choices; /* NULL-terminated */
     const char *value;          /* what the help calls the value; NULL: from the kind */
     const char *help;

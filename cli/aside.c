@@ -22,11 +22,10 @@ static struct store_path path_in(const char *dir, const char *name, const char *
 static uint64_t bytes_of_copy(struct store *s, const char *name)
 {
     struct buf files = {.tag = MEM_CONN};
-    uint64_t sum = 0, bytes;
+    uint64_t sum = 0;
     if (store_list(s, store_path("%s/log", name).text, &files) != CLI_OK) files.len = 0;
     EACH_IN (const struct store_name, n, &files) {
-        if (store_size(s, store_path("%s/log/%s", name, n->text).text, &bytes) == CLI_OK)
-            sum += bytes;
+        sum += n->bytes;
     }
     buf_free(&files);
     return sum;

@@ -25,6 +25,7 @@ struct creating {
     const struct backup *previous;
     char name[BACKUP_NAME_BYTES], folder[BACKUP_NAME_BYTES + 8];
     struct buf frames, file;
+    struct file_check check;
     uint64_t total_bytes, shared_bytes;
     uint32_t lost_slots;
 };
@@ -212,7 +213,7 @@ static bool share_file(struct creating *c, const char *from_folder, const char *
 {
     struct store *store = &c->repository->store;
     struct store_path from = segment_path(from_folder, s);
-    if (backup_get_segment(store, from_folder, s, &c->file) != CLI_OK) return false;
+    if (backup_check_segment(store, &c->check, from_folder, s) != CLI_OK) return false;
     if (store->s3 != NULL) {
         if (s->home[0] == 0)
             snprintf(s->home, sizeof s->home, "%.*s", (int)sizeof s->home - 1, from_folder);
@@ -354,22 +355,29 @@ static void count_total(struct creating *c)
 static enum cli_exit check_shared_files(struct creating *c)
 {
     struct store *store = &c->repository->store;
-    uint64_t bytes;
-    if (store->s3 == NULL || c->shared_bytes == 0) return CLI_OK;
+    if (store->s3 == NULL) return CLI_OK;
     enum cli_exit code =
-        store_size(store, store_path("%s/" MANIFEST_FILE, c->previous->name).text, &bytes);
+        c->shared_bytes > 0 ? store_has(store, c->previous->name, MANIFEST_FILE) : CLI_OK;
     if (code == CLI_NOT_FOUND)
         return cli_fail(CLI_FAILED, "Make the backup again.",
                         "backup: not made: it shares files with %s, which was pruned meanwhile",
                         c->previous->name);
+    if (code == CLI_OK) code = backup_check_files(store, c->name, &c->manifest);
     return code == CLI_OK ? CLI_OK : store_fail(store, code, "backup: not made");
+}
+
+/* A manifest may have arrived although its request failed. It goes first, and if it cannot, its files stay. */
+static void withdraw(struct creating *c)
+{
+    struct store *store = &c->repository->store;
+    if (store_remove(store, store_path("%s/" MANIFEST_FILE, c->folder).text) == CLI_OK)
+        (void)store_remove_all(store, c->folder, NULL, NULL);
 }
 
 static enum cli_exit write_backup(struct creating *c)
 {
     struct store *store = &c->repository->store;
     enum cli_exit code = CLI_OK;
-    count_total(c);
     backup_name_of(c->manifest.until_us, c->name);
     snprintf(c->folder, sizeof c->folder, "%s%s", c->name,
              store->s3 == NULL ? BACKUP_UNFINISHED : "");
@@ -386,12 +394,12 @@ static enum cli_exit write_backup(struct creating *c)
     if (code == CLI_OK && read && store->s3 == NULL) code = store_rename(store, c->folder, c->name);
     if (code == CLI_OK && read) {
         code = check_shared_files(c);
-        if (code != CLI_OK) (void)store_remove_all(store, c->folder, NULL, NULL);
+        if (code != CLI_OK) withdraw(c);
         return code;
     }
     code =
         code != CLI_OK ? store_fail(store, code, "backup: not made") : sources_check(&c->sources);
-    (void)store_remove_all(store, c->folder, NULL, NULL);
+    withdraw(c);
     return code;
 }
 
@@ -415,6 +423,22 @@ static void report(struct creating *c)
                      c->options->token != 0 ? c->manifest.until_us : 0);
 }
 
+/* The repository was read before this backup's moment, so an earlier time than it knows means that time has gone back. */
+static enum cli_exit take_place(struct creating *c)
+{
+    struct manifest *m = &c->manifest;
+    const struct backup *last = NULL;
+    count_total(c);
+    m->sequence = 1;
+    EACH_IN (const struct backup, b, &c->repository->backups) {
+        m->sequence = b->sequence + 1;
+        if (b->kind == BACKUP_WHOLE) last = b;
+    }
+    if (last != NULL)
+        m->era = last->manifest.era + (m->until_us + CLOCKS_AGREE_US < last->archived_us);
+    return repository_admit(c->repository, m, c->options->adopted);
+}
+
 /* *again_out: nothing was said or written, since the cluster changed at that very moment. */
 static enum cli_exit attempt(struct creating *c, bool *again_out)
 {
@@ -422,6 +446,7 @@ static enum cli_exit attempt(struct creating *c, bool *again_out)
     if (sources_failed(&c->sources) == NULL) read_definitions(c);
     enum cli_exit code = sources_check(&c->sources);
     *again_out = code == CLI_OK && !(fits && covers_cluster(c));
+    if (code == CLI_OK && !*again_out) code = take_place(c);
     if (code == CLI_OK && !*again_out) code = write_backup(c);
     if (code == CLI_OK && !*again_out) report(c);
     for (size_t i = 0;
@@ -433,11 +458,17 @@ static enum cli_exit attempt(struct creating *c, bool *again_out)
 enum cli_exit backup_create(struct repository *r, struct peer *node, const struct create_options *o)
 {
     uint64_t token = o->token;
+    struct backup *newest = repository_newest(r);
+    enum cli_exit known = newest != NULL ? backup_list_archive(r, newest) : CLI_OK;
+    if (known != CLI_OK) return known;
+    bool shares = newest != NULL && !o->full &&
+                  store_has(&r->store, newest->name, DISPROVEN_FILE) == CLI_NOT_FOUND;
     if (token == 0) rng_secret(&token, sizeof token - 1);
     for (uint32_t i = 0; i < TRIES && !cli_interrupted; i++) {
         struct creating c = {.repository = r,
                              .options = o,
-                             .previous = o->full ? NULL : repository_newest(r),
+                             .previous = shares ? newest : NULL,
+                             .check = FILE_CHECK,
                              .frames.tag = MEM_CONN,
                              .file.tag = MEM_CONN};
         bool again;
@@ -452,6 +483,7 @@ enum cli_exit backup_create(struct repository *r, struct peer *node, const struc
         manifest_free(&c.manifest);
         buf_free(&c.frames);
         buf_free(&c.file);
+        file_check_free(&c.check);
         if (!again && code == CLI_OK && c.lost_slots > 0)
             return cli_fail(
                 CLI_UNHEALTHY,

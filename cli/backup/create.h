@@ -8,6 +8,8 @@
 struct create_options {
     bool full; /* No file is shared with an earlier backup. */
     bool from_primaries;
+    const char *
+        adopted; /* NULL, or the newest backup of another installation, whose place is taken over */
     uint64_t max_rate; /* bytes a second; 0: no limit */
     uint64_t token;    /* 0, or of leases that outlast the backup */
 };

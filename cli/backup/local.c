@@ -58,25 +58,44 @@ enum cli_exit log_source_find(struct log_source *s)
     return code;
 }
 
-enum cli_exit local_create(struct repository *r, struct log_source *s)
+/* Beside whole backups a directory is partial, and so displaces none. A WAL that cannot be read is reported by the copy. */
+static enum cli_exit admit(struct repository *r, const struct log_source *s, const char *adopted)
 {
-    char name[BACKUP_NAME_BYTES], now[32], part[STORE_PATH_BYTES], last[STORE_PATH_BYTES] = "";
+    char path[sizeof s->path + 16];
+    struct manifest m;
+    snprintf(path, sizeof path, "%s/log/MANIFEST", s->path);
+    const char *log = cli_read_file(path);
+    if (log == NULL || repository_newest(r) != NULL) return CLI_OK;
+    manifest_init(&m);
+    buf_add_bytes(&manifest_add_part(&m)->log, bytes_of(log));
+    enum cli_exit code = repository_admit(r, &m, adopted);
+    manifest_free(&m);
+    return code;
+}
+
+enum cli_exit local_create(struct repository *r, struct log_source *s, const char *adopted)
+{
+    char name[BACKUP_NAME_BYTES], part[STORE_PATH_BYTES], last[STORE_PATH_BYTES] = "";
     const char *folder = r->store.root;
     if (r->store.s3 != NULL)
         return cli_fail(CLI_REFUSED, "Give a folder, and upload that.",
                         "backup: a copy of a node's directory cannot go to S3");
     enum cli_exit code = log_source_find(s);
+    if (code == CLI_OK) code = admit(r, s, adopted);
     if (code != CLI_OK) return code;
     if (mkdir(folder, 0750) != 0 && errno != EEXIST)
         return cli_fail(CLI_FAILED, NULL, "backup: cannot create %s: %s", folder, strerror(errno));
+    int64_t name_us = clock_wall_us(&clock_real);
     EACH_IN (const struct backup, b, &r->backups) {
         snprintf(last, sizeof last, "%s/%s", folder, b->name);
+        /* A directory has no sequence number, so its name must sort last. */
+        if (backup_name_time(b->name) + 1000 > name_us) name_us = backup_name_time(b->name) + 1000;
     }
-    int64_t now_us = clock_wall_us(&clock_real);
-    backup_name_of(now_us, name);
+    backup_name_of(name_us, name);
     snprintf(part, sizeof part, "%s/%s" BACKUP_UNFINISHED, folder, name);
-    snprintf(now, sizeof now, "%lld", (long long)now_us);
-    code = moon_run((const char *const[]){"--copy-log", s->path, part, now, "", last, NULL});
+
+    code = moon_run((const char *const[]){"--copy-log", s->path, part, s->dir != NULL ? "0" : "now",
+                                          "", last, NULL});
     if (code != CLI_OK) return cli_fail(code, NULL, "backup: not made; %s can be removed", part);
     code = store_rename(&r->store, store_path("%s" BACKUP_UNFINISHED, name).text, name);
     if (code != CLI_OK) return store_fail(&r->store, code, "backup");

@@ -21,6 +21,6 @@ struct log_source {
 };
 enum cli_exit log_source_find(struct log_source *s);
 /* Prints a summary and then the backup's path. */
-enum cli_exit local_create(struct repository *r, struct log_source *s);
+enum cli_exit local_create(struct repository *r, struct log_source *s, const char *adopted);
 
 #endif

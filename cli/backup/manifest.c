@@ -7,7 +7,8 @@
 #include "shard/base/xxh3.h"
 #include "shard/resp/fields.h"
 
-#define FORMAT 1u
+#define FORMAT 2u
+#define TIME_MAX (INT64_C(1) << 60) /* Sums of such times do not overflow. */
 #define DAMAGED "it is damaged"
 
 void manifest_init(struct manifest *m)
@@ -23,6 +24,7 @@ void manifest_free(struct manifest *m)
     EACH_IN (struct part, p, &m->parts) {
         buf_free(&p->log);
         buf_free(&p->slots);
+        buf_free(&p->clock);
         buf_free(&p->segments);
     }
     buf_free(&m->parts);
@@ -34,7 +36,10 @@ void manifest_free(struct manifest *m)
 
 struct part *manifest_add_part(struct manifest *m)
 {
-    const struct part p = {.log.tag = MEM_CONN, .slots.tag = MEM_CONN, .segments.tag = MEM_CONN};
+    const struct part p = {.log.tag = MEM_CONN,
+                           .slots.tag = MEM_CONN,
+                           .clock.tag = MEM_CONN,
+                           .segments.tag = MEM_CONN};
     buf_add(&m->parts, &p, sizeof p);
     return manifest_part(m, COUNT_IN(struct part, &m->parts) - 1);
 }
@@ -64,6 +69,8 @@ void manifest_format(const struct manifest *m, struct buf *out)
              : m->of_cluster ? "cluster"
                              : "node",
              m->until_us);
+    buf_addf(out, "order %" PRIu64 " %" PRIu64 " %s\n", m->sequence, m->era, or_dash(m->origin));
+    if (m->step_us != 0) buf_addf(out, "step %" PRId64 " %" PRId64 "\n", m->step_us, m->step_by_us);
     add_lines(out, "member", &m->topology);
     add_lines(out, "acl", &m->users);
     add_lines(out, "setting", &m->settings);
@@ -71,6 +78,7 @@ void manifest_format(const struct manifest *m, struct buf *out)
         buf_addf(out, "part %s %s %" PRIu64 " %" PRId64 " %" PRId64 " %s\n", or_dash(p->node),
                  p->from_replica ? "replica" : "primary", p->keys, p->from_us, p->until_us,
                  p->address);
+        add_lines(out, "clock", &p->clock);
         add_lines(out, "slots", &p->slots);
         add_lines(out, "wal", &p->log);
         EACH_IN (const struct segment, s, &p->segments) {
@@ -136,6 +144,7 @@ static struct buf *lines_named(struct manifest *m, struct part *p, struct bytes 
     if (bytes_is(word, "member")) return &m->topology;
     if (bytes_is(word, "acl")) return &m->users;
     if (bytes_is(word, "setting")) return &m->settings;
+    if (p != NULL && bytes_is(word, "clock")) return &p->clock;
     if (p != NULL && bytes_is(word, "slots")) return &p->slots;
     return p != NULL && bytes_is(word, "wal") ? &p->log : NULL;
 }
@@ -155,6 +164,14 @@ static bool take_line(struct manifest *m, struct bytes line)
         m->of_cluster = !bytes_is(kind, "node");
         m->is_partial = bytes_is(kind, "partial");
         m->until_us = (int64_t)take_number(&w, INT64_MAX);
+    } else if (bytes_is(word, "order")) {
+        m->sequence = take_number(&w, INT64_MAX);
+        m->era = take_number(&w, INT64_MAX);
+        take_text(&w, '\n', m->origin, sizeof m->origin);
+    } else if (bytes_is(word, "step")) {
+        m->step_us = (int64_t)take_number(&w, TIME_MAX);
+        w.ok = w.ok && num_parse_i64(w.rest, &m->step_by_us) && m->step_by_us > -TIME_MAX &&
+               m->step_by_us < TIME_MAX;
     } else if (bytes_is(word, "part") && count < BACKUP_PARTS_MAX) {
         take_part(&w, manifest_add_part(m));
     } else if (bytes_is(word, "segment") && p != NULL) {
@@ -171,7 +188,8 @@ const char *manifest_parse(struct bytes *text, struct manifest *out)
     struct bytes line = fields_cut(text, '\n');
     uint64_t number;
     if (!fields_skip(&line, "moon-backup ") || !num_parse_u64(line, &number)) return DAMAGED;
-    if (number != FORMAT) return "a newer version of moonctl has written it";
+    if (number == 0) return DAMAGED;
+    if (number > FORMAT) return "a newer version of moonctl has written it";
     while (text->len > 0) {
         size_t before = all.len - text->len;
         line = fields_cut(text, '\n');
@@ -187,11 +205,58 @@ const char *manifest_parse(struct bytes *text, struct manifest *out)
 
 /* ---- facts */
 
+struct era {
+    int64_t stamp_us, ahead_us;
+};
+
+static bool next_era(struct bytes *lines, struct era *out)
+{
+    struct bytes line = fields_cut(lines, '\n');
+    return num_parse_i64(fields_cut(&line, ' '), &out->stamp_us) &&
+           num_parse_i64(line, &out->ahead_us) && out->stamp_us >= 0 && out->stamp_us < TIME_MAX &&
+           out->ahead_us > -TIME_MAX && out->ahead_us < TIME_MAX;
+}
+
+int64_t part_stamp_of(const struct part *p, int64_t time_us)
+{
+    struct bytes lines = buf_bytes(&p->clock);
+    struct era e;
+    if (time_us >= TIME_MAX || !next_era(&lines, &e)) return time_us;
+    int64_t stamp_us = time_us + e.ahead_us;
+    while (next_era(&lines, &e) && stamp_us >= e.stamp_us)
+        stamp_us = time_us + e.ahead_us > e.stamp_us ? time_us + e.ahead_us : e.stamp_us;
+    return stamp_us;
+}
+
+int64_t part_time_of(const struct part *p, int64_t stamp_us)
+{
+    struct bytes lines = buf_bytes(&p->clock);
+    struct era e, found;
+    if (stamp_us >= TIME_MAX || !next_era(&lines, &found)) return stamp_us;
+    while (next_era(&lines, &e) && e.stamp_us <= stamp_us)
+        found = e;
+    return stamp_us - found.ahead_us;
+}
+
+bool part_covers(const struct part *p, int64_t time_us)
+{
+    return time_us >= part_time_of(p, p->from_us) && time_us <= part_time_of(p, p->until_us);
+}
+
+struct bytes wal_identity(struct bytes log)
+{
+    while (log.len > 0) {
+        struct bytes line = fields_cut(&log, '\n');
+        if (fields_skip(&line, "node ")) return line;
+    }
+    return BYTES_LIT("");
+}
+
 int64_t manifest_from_us(const struct manifest *m)
 {
     int64_t us = 0;
     EACH_IN (const struct part, p, &m->parts) {
-        if (p->from_us > us) us = p->from_us;
+        if (part_time_of(p, p->from_us) > us) us = part_time_of(p, p->from_us);
     }
     return us < m->until_us ? us : m->until_us;
 }

@@ -1,5 +1,6 @@
 /* cli/backup/manifest.h: what a backup holds, and the text that says it (docs/internals/formats/backup.md). A backup has one part for
- * each group: the checkpoint and WAL of one member, in segments. A piece of the archive has the same form. Pure. */
+ * each group: the checkpoint and WAL of one member, in segments. A piece of the archive has the same form.
+ * A stamp is a time in a member's WAL, which never goes back (shard/journal/stamps.h). All other times are what people name. Pure. */
 #ifndef MOON_CLI_BACKUP_MANIFEST_H
 #define MOON_CLI_BACKUP_MANIFEST_H
 
@@ -21,16 +22,22 @@ struct part {
     char node[48], address[300];
     bool from_replica;
     uint64_t keys;
-    int64_t from_us, until_us; /* Any moment between them can be restored. */
-    struct buf log;            /* the text of the WAL's manifest */
-    struct buf slots;          /* lines "time version owned staged importing" */
-    struct buf segments;       /* struct segment */
+    int64_t from_us, until_us; /* Stamps; any moment between them can be restored. */
+    struct buf
+        clock; /* lines "stamp ahead": from that stamp on, stamps are so far ahead of the time */
+    struct buf log;      /* the text of the WAL's manifest */
+    struct buf slots;    /* lines "stamp version owned staged importing" */
+    struct buf segments; /* struct segment */
 };
 struct manifest {
     bool of_cluster;
-    bool is_partial; /* It lacks a group that could not be reached. */
+    bool is_partial; /* A primary could not be reached. */
     int64_t until_us;
-    struct buf parts;                     /* struct part */
+    /* Backups are ordered by `sequence`, which is 0 in format 1. The era rises when time goes back. */
+    uint64_t sequence, era;
+    char origin[48];             /* the id of the cluster, or empty */
+    int64_t step_us, step_by_us; /* when the clock was last set for good, or 0; and by how much */
+    struct buf parts;            /* struct part */
     struct buf users, settings, topology; /* lines */
 };
 
@@ -47,6 +54,12 @@ const char *manifest_parse(struct bytes *text, struct manifest *out);
 
 /* Moves the users and settings of `from`, if it has any, into `to`. */
 void manifest_take_definitions(struct manifest *to, struct manifest *from);
+
+int64_t part_stamp_of(const struct part *p, int64_t time_us);
+int64_t part_time_of(const struct part *p, int64_t stamp_us);
+bool part_covers(const struct part *p, int64_t time_us);
+/* Returns the line of a WAL's manifest that names its node, or nothing. */
+struct bytes wal_identity(struct bytes log);
 
 int64_t manifest_from_us(const struct manifest *m);
 uint64_t manifest_keys(const struct manifest *m);

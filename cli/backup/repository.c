@@ -2,9 +2,10 @@
 
 #include <inttypes.h>
 #include <stdio.h>
-#include <time.h>
+#include <stdlib.h>
 
 #include "cli/backup/local.h"
+#include "shard/base/assert.h"
 #include "shard/base/num.h"
 #include "shard/base/xxh3.h"
 #include "shard/resp/fields.h"
@@ -17,55 +18,77 @@ enum cli_exit backup_damaged(struct store *s, const char *path, const char *how)
     return CLI_UNHEALTHY;
 }
 
-/* A data directory. With part-1 or an archive it is a backup that has lost its manifest. */
-static enum cli_exit read_directory(struct store *s, struct backup *b, const char *mark)
+/* A data directory. With part-1 or an archive it is a backup that has lost its manifest. `names` lists its folder. */
+static enum cli_exit read_directory(struct store *s, struct backup *b, const char *mark,
+                                    struct buf *names)
 {
-    struct buf names = {.tag = MEM_CONN};
-    uint64_t bytes;
-    bool has_archive =
-        store_list(s, store_path("%s/archive", b->name).text, &names) == CLI_OK && names.len > 0;
-    enum cli_exit code =
-        has_archive ? CLI_OK : store_size(s, store_path("%s/log/%s", b->name, mark).text, &bytes);
-    if (code == CLI_OK && !has_archive)
-        code = store_list(s, store_path("%s/part-1", b->name).text, &names);
-    b->kind = names.len > 0 ? BACKUP_DAMAGED : BACKUP_DIRECTORY;
-    if (names.len > 0)
+    bool has_archive = store_find(names, "archive/") != NULL,
+         has_parts = store_find(names, "part-1/") != NULL;
+    enum cli_exit code = store_list(s, store_path("%s/log", b->name).text, names);
+    if (code == CLI_OK && !has_archive && store_find(names, mark) == NULL) code = CLI_NOT_FOUND;
+    b->kind = has_archive || has_parts ? BACKUP_DAMAGED : BACKUP_DIRECTORY;
+    if (code == CLI_OK && b->kind == BACKUP_DAMAGED)
         (void)backup_damaged(s, store_path("%s/" MANIFEST_FILE, b->name).text, "it is missing");
-    if (code == CLI_OK) code = store_list(s, store_path("%s/log", b->name).text, &names);
-    EACH_IN (const struct store_name, n, &names) {
-        if (code == CLI_OK &&
-            store_size(s, store_path("%s/log/%s", b->name, n->text).text, &bytes) == CLI_OK)
-            b->bytes += bytes;
+    EACH_IN (const struct store_name, n, names) {
+        b->bytes += n->bytes;
     }
-    b->until_us = backup_name_time(b->name);
-    buf_free(&names);
     return code;
 }
 
-/* CLI_NOT_FOUND: that is no backup. `mark` is the file by which a data directory counts as one. */
+static enum cli_exit read_manifest(struct store *s, struct backup *b)
+{
+    struct buf text = {.tag = MEM_CONN};
+    struct store_path path = store_path("%s/" MANIFEST_FILE, b->name);
+    enum cli_exit code = store_get(s, path.text, &text);
+    struct bytes rest = buf_bytes(&text);
+    const char *fault = code == CLI_OK ? manifest_parse(&rest, &b->manifest) : NULL;
+    if (fault != NULL) manifest_free(&b->manifest);
+    buf_free(&text);
+    return fault != NULL ? backup_damaged(s, path.text, fault) : code;
+}
+
+/* CLI_NOT_FOUND: that is no backup. `mark` is the file by which a data directory counts as one. One answer of the store is not enough
+ * to call a manifest missing or damaged, because a prune would act on that. */
 static enum cli_exit add_backup(struct repository *r, const char *name, const char *mark)
 {
     struct backup b = {.kind = BACKUP_WHOLE, .pieces.tag = MEM_CONN};
-    struct buf text = {.tag = MEM_CONN};
-    struct store_path path = store_path("%s/" MANIFEST_FILE, name);
+    struct buf names = {.tag = MEM_CONN};
     snprintf(b.name, sizeof b.name, "%.255s", name);
     manifest_init(&b.manifest);
-    enum cli_exit code = store_get(&r->store, path.text, &text);
-    struct bytes rest = buf_bytes(&text);
-    const char *fault = code == CLI_OK ? manifest_parse(&rest, &b.manifest) : NULL;
-    b.until_us = b.manifest.until_us;
-    b.bytes = manifest_bytes(&b.manifest);
-    if (fault != NULL) {
-        (void)backup_damaged(&r->store, path.text, fault);
-        manifest_free(&b.manifest);
-        b.kind = BACKUP_DAMAGED;
-        b.until_us = backup_name_time(name);
+    enum cli_exit code = read_manifest(&r->store, &b);
+    if (code == CLI_NOT_FOUND || code == CLI_UNHEALTHY) {
+        code = store_list(&r->store, name, &names);
+        if (code == CLI_OK)
+            code = store_find(&names, MANIFEST_FILE) != NULL
+                       ? read_manifest(&r->store, &b)
+                       : read_directory(&r->store, &b, mark, &names);
     }
-    if (code == CLI_NOT_FOUND) code = read_directory(&r->store, &b, mark);
-    b.archived_us = b.until_us;
-    if (code == CLI_OK) buf_add(&r->backups, &b, sizeof b);
-    buf_free(&text);
-    return code;
+    if (code == CLI_UNHEALTHY) b.kind = BACKUP_DAMAGED;
+    if (b.kind == BACKUP_WHOLE) b.bytes = manifest_bytes(&b.manifest);
+    b.archived_us = b.until_us =
+        b.kind == BACKUP_WHOLE ? b.manifest.until_us : backup_name_time(name);
+    if (code == CLI_OK || code == CLI_UNHEALTHY) buf_add(&r->backups, &b, sizeof b);
+    buf_free(&names);
+    return code == CLI_UNHEALTHY ? CLI_OK : code;
+}
+
+static int by_sequence(const void *one, const void *other)
+{
+    const struct backup *a = one, *b = other;
+    return a->sequence != b->sequence ? (a->sequence > b->sequence ? 1 : -1)
+                                      : strcmp(a->name, b->name);
+}
+
+/* A backup without a sequence number stays behind the one whose name precedes its own. */
+static void put_in_order(struct repository *r)
+{
+    uint64_t sequence = 0;
+    EACH_IN (struct backup, b, &r->backups) {
+        b->sequence = sequence = b->manifest.sequence != 0 ? b->manifest.sequence : sequence;
+    }
+    if (r->backups.len > 0)
+        qsort(r->backups.data, COUNT_IN(struct backup, &r->backups), sizeof(struct backup),
+              by_sequence);
 }
 
 static void forget_backups(struct repository *r)
@@ -92,6 +115,7 @@ enum cli_exit repository_read(struct repository *r)
         if (code == CLI_NOT_FOUND) code = CLI_OK;
     }
     buf_free(&names);
+    put_in_order(r);
     return code == CLI_OK ? CLI_OK : store_fail(&r->store, code, r->verb);
 }
 
@@ -102,11 +126,10 @@ enum cli_exit repository_open(struct repository *r, const char *verb, const char
     enum cli_exit code = store_open(&r->store, url);
     if (code != CLI_OK) return code;
     code = store_list(&r->store, "", &names);
-    EACH_IN (const struct store_name, n, &names) {
-        uint64_t bytes;
-        r->named |= strcmp(n->text, MANIFEST_FILE) == 0 ||
-                    (strcmp(n->text, "log/") == 0 &&
-                     store_size(&r->store, "log/MANIFEST", &bytes) == CLI_OK);
+    r->named = store_find(&names, MANIFEST_FILE) != NULL;
+    if (code == CLI_OK && !r->named && store_find(&names, "log/") != NULL) {
+        code = store_list(&r->store, "log", &names);
+        r->named = store_find(&names, "MANIFEST") != NULL;
     }
     buf_free(&names);
     if (code == CLI_OK && !r->named) return repository_read(r);
@@ -132,6 +155,66 @@ struct backup *repository_newest(const struct repository *r)
     return newest;
 }
 
+/* ---- whose backups they are */
+
+static bool shares_member(const struct manifest *a, const struct manifest *b)
+{
+    for (struct bytes rest = buf_bytes(&a->topology); rest.len > 0 && b->topology.len > 0;) {
+        struct bytes line = fields_cut(&rest, '\n'), id = fields_cut(&line, ' ');
+        if (id.len > 0 && memmem(b->topology.data, b->topology.len, id.data, id.len) != NULL)
+            return true;
+    }
+    return false;
+}
+
+static bool has_wal(const struct manifest *m, struct bytes log)
+{
+    EACH_IN (const struct part, p, &m->parts) {
+        if (bytes_equal(wal_identity(buf_bytes(&p->log)), wal_identity(log))) return true;
+    }
+    return false;
+}
+
+/* Format 1 does not name the cluster, and a node alone has none. A member or a WAL in common then shows the descent. */
+static bool is_same_installation(const struct manifest *a, const struct manifest *b)
+{
+    bool same = (a->origin[0] != 0 && strcmp(a->origin, b->origin) == 0) || shares_member(a, b);
+    EACH_IN (const struct part, p, &a->parts) {
+        same |= has_wal(b, buf_bytes(&p->log));
+    }
+    return same;
+}
+
+enum cli_exit repository_admit(struct repository *r, const struct manifest *m, const char *adopted)
+{
+    const struct backup *last = NULL;
+    struct buf log = {.tag = MEM_CONN};
+    enum cli_exit code = CLI_OK;
+    EACH_IN (const struct backup, b, &r->backups) {
+        if (b->kind == BACKUP_WHOLE ||
+            (b->kind == BACKUP_DIRECTORY && (last == NULL || last->kind != BACKUP_WHOLE)))
+            last = b;
+    }
+    if (last == NULL || (adopted != NULL && strcmp(adopted, last->name) == 0)) return CLI_OK;
+    if (last->kind == BACKUP_DIRECTORY)
+        code = store_get(&r->store, store_path("%s/log/SOURCE", last->name).text, &log);
+    bool same = last->kind == BACKUP_WHOLE ? is_same_installation(&last->manifest, m)
+                                           : has_wal(m, buf_bytes(&log));
+    buf_free(&log);
+    if (code != CLI_OK) return store_fail(&r->store, code, r->verb);
+    if (same) return CLI_OK;
+    return cli_fail(CLI_REFUSED,
+                    store_path("Restore them if they are needed, or choose another URL. To go on "
+                               "here, which lets prune remove them, add "
+                               "--adopt %s",
+                               last->name)
+                        .text,
+                    "backup: not made: %s holds the backups of another cluster or node",
+                    r->store.root);
+}
+
+/* ---- files */
+
 enum cli_exit backup_get_segment(struct store *s, const char *folder, const struct segment *segment,
                                  struct buf *out)
 {
@@ -144,11 +227,46 @@ enum cli_exit backup_get_segment(struct store *s, const char *folder, const stru
         s, path.text, out->len != segment->bytes ? "it has another size" : "its checksum is wrong");
 }
 
+enum cli_exit backup_check_segment(struct store *s, struct file_check *k, const char *folder,
+                                   const struct segment *segment)
+{
+    if (s->s3 == NULL) return backup_get_segment(s, folder, segment, &k->file);
+    struct store_path path = segment_path(folder, segment), log = path;
+    char *name = strrchr(log.text, '/');
+    assert(name != NULL);
+    *name++ = 0;
+    enum cli_exit code =
+        strcmp(log.text, k->listed.text) == 0 ? CLI_OK : store_list(s, log.text, &k->names);
+    k->listed = code == CLI_OK ? log : store_path("%s", "");
+    const struct store_name *found = store_find(&k->names, name);
+    if (code != CLI_OK || (found != NULL && found->bytes == segment->bytes)) return code;
+    return backup_damaged(s, path.text, found == NULL ? "it is missing" : "it has another size");
+}
+
+void file_check_free(struct file_check *k)
+{
+    buf_free(&k->names);
+    buf_free(&k->file);
+}
+
+enum cli_exit backup_check_files(struct store *s, const char *name, const struct manifest *m)
+{
+    struct file_check k = FILE_CHECK;
+    enum cli_exit code = CLI_OK;
+    for (size_t i = 0; i < COUNT_IN(struct part, &m->parts); i++)
+        EACH_IN (const struct segment, segment, &manifest_part(m, i)->segments) {
+            if (code == CLI_OK)
+                code = backup_check_segment(s, &k, part_folder(name, i).text, segment);
+        }
+    file_check_free(&k);
+    return code;
+}
+
 /* ---- the archive */
 
 struct store_name piece_name(uint64_t number, int64_t until_us)
 {
-    struct store_name n;
+    struct store_name n = {.bytes = 0};
     snprintf(n.text, sizeof n.text, "%" PRIu64 "-%" PRId64, 1000000000 + number, until_us);
     return n;
 }
@@ -205,6 +323,7 @@ enum cli_exit backup_get_piece(struct store *s, const struct backup *b, size_t i
     (void)piece_parse_name(&names[index], &number, &us);
     if (number > before + 1) return backup_damaged(s, path.text, "the piece before it is missing");
     enum cli_exit code = store_get(s, path.text, file);
+    if (code == CLI_NOT_FOUND) return backup_damaged(s, path.text, "it is missing");
     if (code != CLI_OK) return code;
     *frames_out = buf_bytes(file);
     manifest_free(out);

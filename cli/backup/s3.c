@@ -1,19 +1,29 @@
-/* A store in an S3 bucket, by libcurl, which signs the requests. Requests that fail for a passing reason are tried again. */
+/* A store in an S3 bucket, by libcurl, which signs the requests. No answer is believed for its status alone, because S3 can send an
+ * error or half a document with a 200. A request that fails for a passing reason is repeated for minutes. */
 #include <ctype.h>
 #include <endian.h>
 #include <stdio.h>
 
 #include "cli/backup/credentials.h"
+#include "cli/backup/s3_xml.h"
 #include "cli/backup/store.h"
 #include "shard/base/base64.h"
+#include "shard/base/clock.h"
 #include "shard/base/crc.h"
+#include "shard/base/rng.h"
 #include "shard/base/sha.h"
 #include "shard/link/curl.h"
 #include "shard/resp/fields.h"
 
-#define TRIES 4u
 #define CONNECT_S 10L
 #define SILENT_S 60L
+#define PAUSE_S_MIN 0.05
+#define PAUSE_S_MAX 20.0
+/* A server that has never been reached is more likely misspelt than down, so the patience with it is short. */
+#define FIRST_CONTACT_S 1.0
+#define RENEW_AHEAD_US                                                                             \
+    (INT64_C(300) * 1000000) /* Credentials are renewed this long before they end, */
+#define RENEW_EVERY_S 10.0   /* but no more often than this. */
 #define REPLY_BYTES_MAX (1u << 30)
 
 #define SET(s3, option, value) (void)libcurl.easy_setopt((s3)->curl, option, value)
@@ -21,8 +31,10 @@
 struct s3 {
     CURL *curl;
     struct credentials credentials;
+    double renewed_s;
+    bool has_answered;
     struct buf url, reply;
-    struct bytes unsent;
+    struct bytes body, unsent;
     char error[CURL_ERROR_SIZE];
 };
 
@@ -42,25 +54,31 @@ static bool is_name(struct bytes text)
 
 enum cli_exit s3_open(struct store *s)
 {
-    struct credentials c;
+    static struct credentials c; /* too much for a stack */
     struct bytes prefix;
     if (strlen(s->root) < 5 || !is_name(bucket_of(s, &prefix)))
         return cli_fail(CLI_USAGE, "The form is s3://bucket/prefix.", "%s names no bucket",
                         s->root);
-    enum cli_exit code = credentials_read(&c);
-    if (code != CLI_OK) return code;
+    const char *fault = credentials_read(&c);
+    if (fault != NULL)
+        return cli_fail(CLI_AUTH,
+                        "Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or put them or a "
+                        "credential_process into ~/.aws/credentials.",
+                        "%s", fault);
     if (!is_name(bytes_of(c.region)))
         return cli_fail(CLI_USAGE, NULL, "\"%.64s\" is no name of a region", c.region);
-    if (c.endpoint != NULL && strncmp(c.endpoint, "http://", 7) != 0 &&
+    if (c.endpoint[0] != 0 && strncmp(c.endpoint, "http://", 7) != 0 &&
         strncmp(c.endpoint, "https://", 8) != 0)
         return cli_fail(CLI_USAGE, NULL, "the endpoint of S3 must begin with https:// or http://");
     CURL *curl = libcurl_open();
     if (curl == NULL)
         return cli_fail(CLI_FAILED, "Install libcurl 7.88 or later (Debian: libcurl4).",
                         "S3 needs libcurl, which cannot be loaded");
-    s->s3 = mem_alloc(MEM_CONN, sizeof *s->s3);
-    *s->s3 =
-        (struct s3){.curl = curl, .credentials = c, .url.tag = MEM_CONN, .reply.tag = MEM_CONN};
+    s->s3 = mem_zalloc(MEM_CONN, sizeof *s->s3);
+    s->s3->curl = curl;
+    s->s3->credentials = c;
+    s->s3->renewed_s = cli_now_s();
+    s->s3->url.tag = s->s3->reply.tag = MEM_CONN;
     return CLI_OK;
 }
 
@@ -85,13 +103,13 @@ static void add_encoded(struct buf *out, struct bytes text, bool keeps_slashes)
     }
 }
 
-static void add_key(struct store *s, const char *path, bool keeps_slashes)
+static void add_key(struct store *s, const char *path)
 {
     struct bytes prefix;
     (void)bucket_of(s, &prefix);
-    add_encoded(&s->s3->url, prefix, keeps_slashes);
-    if (prefix.len > 0) add_encoded(&s->s3->url, BYTES_LIT("/"), keeps_slashes);
-    add_encoded(&s->s3->url, bytes_of(path), keeps_slashes);
+    add_encoded(&s->s3->url, prefix, true);
+    if (prefix.len > 0) buf_add_byte(&s->s3->url, '/');
+    add_encoded(&s->s3->url, bytes_of(path), true);
 }
 
 /* Amazon's certificate does not cover the name of a bucket with dots. */
@@ -100,9 +118,9 @@ static void begin_url(struct store *s)
     const struct credentials *c = &s->s3->credentials;
     struct buf *url = &s->s3->url;
     struct bytes prefix, bucket = bucket_of(s, &prefix);
-    bool in_path = c->endpoint != NULL || memchr(bucket.data, '.', bucket.len) != NULL;
+    bool in_path = c->endpoint[0] != 0 || memchr(bucket.data, '.', bucket.len) != NULL;
     url->len = 0;
-    if (c->endpoint != NULL)
+    if (c->endpoint[0] != 0)
         buf_add_bytes(url, bytes_of(c->endpoint));
     else
         buf_addf(url, "https://%.*s%ss3.%s.amazonaws.com", in_path ? 0 : (int)bucket.len,
@@ -143,7 +161,7 @@ static struct curl_slist *headers_of(const struct s3 *s3, bool puts, struct byte
         base64_encode(&line, bytes_view(&crc, sizeof crc));
         buf_add_byte(&line, 0);
     }
-    if (s3->credentials.token != NULL)
+    if (s3->credentials.token[0] != 0)
         buf_addf(&line, "x-amz-security-token: %s%c", s3->credentials.token, 0);
     struct curl_slist *list = NULL;
     for (size_t at = 0; at < line.len; at += strlen((char *)line.data + at) + 1)
@@ -152,15 +170,25 @@ static struct curl_slist *headers_of(const struct s3 *s3, bool puts, struct byte
     return list;
 }
 
+/* libcurl sends a body again if a connection that it has reused turns out to be closed. */
+static int on_seek(void *s3, curl_off_t offset, int origin)
+{
+    struct s3 *own = s3;
+    if (origin != SEEK_SET || (size_t)offset > own->body.len) return CURL_SEEKFUNC_CANTSEEK;
+    own->unsent = bytes_view(own->body.data + offset, own->body.len - (size_t)offset);
+    return CURL_SEEKFUNC_OK;
+}
+
 static void set_method(struct s3 *s3, const char *method, struct bytes body)
 {
-    s3->unsent = body;
-    if (strcmp(method, "HEAD") == 0) SET(s3, CURLOPT_NOBODY, 1L);
+    s3->unsent = s3->body = body;
     if (strcmp(method, "DELETE") == 0) SET(s3, CURLOPT_CUSTOMREQUEST, method);
     if (strcmp(method, "PUT") != 0) return;
     SET(s3, CURLOPT_UPLOAD, 1L);
     SET(s3, CURLOPT_READFUNCTION, on_upload);
     SET(s3, CURLOPT_READDATA, &s3->unsent);
+    SET(s3, CURLOPT_SEEKFUNCTION, on_seek);
+    SET(s3, CURLOPT_SEEKDATA, s3);
     SET(s3, CURLOPT_INFILESIZE_LARGE, (curl_off_t)body.len);
 }
 
@@ -183,7 +211,7 @@ static CURLcode perform(struct s3 *s3, const char *method, struct bytes body, st
     SET(s3, CURLOPT_CONNECTTIMEOUT, CONNECT_S);
     SET(s3, CURLOPT_LOW_SPEED_LIMIT, 1L);
     SET(s3, CURLOPT_LOW_SPEED_TIME, SILENT_S);
-    if (c->ca_file != NULL) SET(s3, CURLOPT_CAINFO, c->ca_file);
+    if (c->ca_file[0] != 0) SET(s3, CURLOPT_CAINFO, c->ca_file);
     set_method(s3, method, body);
     CURLcode result = libcurl.easy_perform(s3->curl);
     (void)libcurl.easy_getinfo(s3->curl, CURLINFO_RESPONSE_CODE, status_out);
@@ -193,119 +221,167 @@ static CURLcode perform(struct s3 *s3, const char *method, struct bytes body, st
     return result;
 }
 
-/* Takes the text of the next element of that name off *xml. Its data is NULL if there is none. */
-static struct bytes take_element(struct bytes *xml, const char *name)
+/* ---- judging the answer */
+
+struct request {
+    const char *method, *path;
+    struct bytes body;
+    struct buf *reply;
+    /* These are set for a page of a listing. */
+    struct bytes prefix;
+    struct buf *names, *token;
+    bool may_pass; /* It has failed, and the next try may succeed. */
+};
+
+static bool is_one_of(const char *code, const char *list)
 {
-    struct store_path tag = store_path("<%s>", name);
-    const uint8_t *end = xml->data + xml->len;
-    const uint8_t *from =
-        xml->len > 0 ? memmem(xml->data, xml->len, tag.text, strlen(tag.text)) : NULL;
-    const uint8_t *to = from != NULL ? memchr(from + 1, '<', (size_t)(end - from - 1)) : NULL;
-    if (to == NULL) return bytes_view(NULL, 0);
-    from += strlen(tag.text);
-    *xml = bytes_view(to, (size_t)(end - to));
-    return bytes_view(from, (size_t)(to - from));
+    for (struct bytes rest = bytes_of(list); rest.len > 0;)
+        if (bytes_is(fields_cut(&rest, ' '), code)) return true;
+    return false;
 }
 
-static struct bytes element_of(const struct buf *xml, const char *name)
+/* Reads the keys again, and returns true if they have changed. The old ones stay if there are none, as while their file is written. */
+static bool renew_credentials(struct s3 *s3)
 {
-    struct bytes rest = buf_bytes(xml), text = take_element(&rest, name);
-    return text.data != NULL ? text : BYTES_LIT("");
+    static struct credentials fresh; /* too much for a stack */
+    struct credentials *c = &s3->credentials;
+    s3->renewed_s = cli_now_s();
+    if (!c->may_change || credentials_read(&fresh) != NULL) return false;
+    bool changed = strcmp(fresh.key_id, c->key_id) != 0 || strcmp(fresh.secret, c->secret) != 0 ||
+                   strcmp(fresh.token, c->token) != 0;
+    memcpy(c, &fresh, offsetof(struct credentials, region));
+    c->expires_us = fresh.expires_us;
+    return changed;
 }
 
-/* S3 has no code for a full bucket. Servers use their own, with statuses such as 400 and 403. */
-static bool means_full(long status, struct bytes code)
+static enum cli_exit judge_error(struct store *s, struct request *r, long status,
+                                 const struct s3_error *e)
 {
-    return status == 507 || memmem(code.data, code.len, "Quota", 5) != NULL;
-}
-
-static enum cli_exit explain(struct store *s, const char *method, const char *path, long status,
-                             const struct buf *reply)
-{
-    struct bytes name = element_of(reply, "Code");
-    snprintf(s->why, sizeof s->why, "%s %s/%.500s: the server answers %ld %.*s: %.*s", method,
-             s->root, path, status, BYTES_ARG(name), BYTES_ARG(element_of(reply, "Message")));
-    if (means_full(status, name)) {
+    snprintf(s->why, sizeof s->why, "%s %s/%.500s: the server answers %ld %s: %s", r->method,
+             s->root, r->path, status, e->code, e->message);
+    /* S3 has no code for a full bucket. Servers use their own, with statuses such as 400 and 403. */
+    if (status == 507 || strstr(e->code, "Quota") != NULL) {
         s->next_step =
             "The bucket is full. Raise its quota, or make room with `moonctl backup prune`.";
         return CLI_FAILED;
     }
-    s->next_step =
-        status == 403 || status == 401
-            ? "Check the credentials, their rights on the bucket, and this machine's clock."
-        : status == 301 || status == 400 ? "Check --s3-region and --s3-endpoint."
-        : bytes_is(name, "NoSuchBucket") ? "Create the bucket first."
-                                         : NULL;
-    if (status == 403 || status == 401) return CLI_AUTH;
-    return status == 404 && !bytes_is(name, "NoSuchBucket") ? CLI_NOT_FOUND : CLI_FAILED;
+    bool has_expired = is_one_of(e->code, "ExpiredToken TokenRefreshRequired InvalidToken");
+    if (status == 403 || status == 401 || has_expired) {
+        s->next_step =
+            "Check the credentials, their rights on the bucket, and this machine's clock.";
+        r->may_pass = renew_credentials(s->s3) || (has_expired && s->s3->credentials.may_change);
+        return CLI_AUTH;
+    }
+    if (status == 404 && r->names == NULL && strcmp(e->code, "NoSuchKey") == 0)
+        return CLI_NOT_FOUND;
+    r->may_pass =
+        (status >= 500 && status != 501) || status / 100 == 2 || status == 408 || status == 429 ||
+        status == 307 ||
+        is_one_of(e->code, "RequestTimeout IncompleteBody BadDigest OperationAborted SlowDown "
+                           "ConditionalRequestConflict");
+    s->next_step = strcmp(e->code, "NoSuchBucket") == 0 ? "Create the bucket first."
+                   : r->may_pass                        ? NULL
+                                                        : "Check --s3-region and --s3-endpoint.";
+    return CLI_FAILED;
 }
 
-static enum cli_exit send_url(struct store *s, const char *method, const char *path,
-                              struct bytes body, struct buf *reply)
+/* No file of a backup is an XML document, and PUT and DELETE answer without a body. */
+static enum cli_exit judge_answer(struct store *s, struct request *r, long status)
 {
-    CURLcode result = CURLE_OK;
+    struct s3_error error;
+    struct bytes reply = buf_bytes(r->reply);
+    bool is_get = strcmp(r->method, "GET") == 0;
+    bool is_error = s3_read_error(reply, &error);
+    if (is_error || (status != 200 && (is_get || status / 100 != 2)))
+        return judge_error(s, r, status, &error);
+    const char *fault = r->names != NULL ? s3_read_page(reply, r->prefix, r->names, r->token)
+                        : !is_get && reply.len > 0 ? "it has a body"
+                                                   : NULL;
+    if (fault == NULL) return CLI_OK;
+    snprintf(s->why, sizeof s->why, "%s %s/%.500s: the server's answer cannot be trusted: %s",
+             r->method, s->root, r->path, fault);
+    s->next_step = "Check --s3-endpoint, and any proxy on the way.";
+    r->may_pass = true;
+    return CLI_FAILED;
+}
+
+static enum cli_exit try_once(struct store *s, struct request *r)
+{
+    struct s3 *s3 = s->s3;
     long status = 0;
-    buf_add_byte(&s->s3->url, 0);
-    for (uint32_t i = 0; i < TRIES; i++) {
-        if (i > 0) cli_sleep(0.1 * (1u << 2 * (i - 1)));
-        result = perform(s->s3, method, body, reply, &status);
-        if (cli_interrupted || (result == CURLE_OK && status < 500 && status != 429)) break;
-    }
-    if (result == CURLE_OK)
-        return status / 100 == 2 ? CLI_OK : explain(s, method, path, status, reply);
-    snprintf(s->why, sizeof s->why, "%s %s/%.500s: %s", method, s->root, path, s->s3->error);
+    int64_t expires_us = s3->credentials.expires_us;
+    if (expires_us != 0 && clock_wall_us(&clock_real) > expires_us - RENEW_AHEAD_US &&
+        cli_now_s() > s3->renewed_s + RENEW_EVERY_S)
+        (void)renew_credentials(s3);
+    CURLcode result = perform(s3, r->method, r->body, r->reply, &status);
+    s3->has_answered |= result != CURLE_COULDNT_CONNECT && result != CURLE_COULDNT_RESOLVE_HOST &&
+                        result != CURLE_COULDNT_RESOLVE_PROXY &&
+                        result != CURLE_SSL_CONNECT_ERROR &&
+                        (result != CURLE_OPERATION_TIMEDOUT || status != 0);
+    r->may_pass = false;
+    if (result == CURLE_OK) return judge_answer(s, r, status);
+    snprintf(s->why, sizeof s->why, "%s %s/%.500s: %s", r->method, s->root, r->path, s3->error);
     s->next_step = "Check the network and --s3-endpoint.";
+    r->may_pass = result != CURLE_PEER_FAILED_VERIFICATION && result != CURLE_SSL_CACERT_BADFILE &&
+                  result != CURLE_URL_MALFORMAT && result != CURLE_WRITE_ERROR;
     return result == CURLE_OPERATION_TIMEDOUT ? CLI_TIMEOUT : CLI_FAILED;
 }
 
+/* The pause doubles, and is drawn from its upper half so that many clients do not return together. */
+static enum cli_exit send_request(struct store *s, struct request *r)
+{
+    double begun_s = cli_now_s(), pause_s = PAUSE_S_MIN;
+    buf_add_byte(&s->s3->url, 0);
+    for (uint32_t tries = 1;; tries++) {
+        uint8_t chance;
+        enum cli_exit code = try_once(s, r);
+        double left_s =
+            begun_s - cli_now_s() + (s->s3->has_answered ? s3_options.patience_s : FIRST_CONTACT_S);
+        if (!r->may_pass || cli_interrupted || (left_s <= 0 && tries > 1)) return code;
+        if (pause_s > 0.5) fprintf(stderr, "%s; trying again\n", s->why);
+        rng_secret(&chance, sizeof chance);
+        cli_sleep((pause_s < left_s ? pause_s : left_s) * (256 + chance) / 512);
+        pause_s = 2 * pause_s < PAUSE_S_MAX ? 2 * pause_s : PAUSE_S_MAX;
+    }
+}
+
 enum cli_exit s3_request(struct store *s, const char *method, const char *path, struct bytes body,
-                         struct buf *reply_out, uint64_t *size_out)
+                         struct buf *reply_out)
 {
-    curl_off_t size = 0;
     begin_url(s);
-    add_key(s, path, true);
-    enum cli_exit code =
-        send_url(s, method, path, body, reply_out != NULL ? reply_out : &s->s3->reply);
-    if (size_out == NULL) return code;
-    (void)libcurl.easy_getinfo(s->s3->curl, CURLINFO_CONTENT_LENGTH_DOWNLOAD_T, &size);
-    *size_out = (uint64_t)size;
-    return code;
-}
-
-/* ---- listing */
-
-static void add_last_name(struct buf *out, struct bytes key, bool is_folder)
-{
-    if (is_folder && key.len > 0) key.len--;
-    const uint8_t *slash = key.len > 0 ? memrchr(key.data, '/', key.len) : NULL;
-    if (slash != NULL) key = bytes_view(slash + 1, (size_t)(key.data + key.len - slash - 1));
-    store_add_name(out, key, is_folder);
-}
-
-static void add_names(struct buf *out, const struct buf *xml)
-{
-    struct bytes rest = buf_bytes(xml), key;
-    while ((key = take_element(&rest, "Key")).data != NULL)
-        add_last_name(out, key, false);
-    for (rest = buf_bytes(xml); take_element(&rest, "CommonPrefixes").data != NULL;)
-        add_last_name(out, take_element(&rest, "Prefix"), true);
+    add_key(s, path);
+    return send_request(s,
+                        &(struct request){.method = method,
+                                          .path = path,
+                                          .body = body,
+                                          .reply = reply_out != NULL ? reply_out : &s->s3->reply});
 }
 
 enum cli_exit s3_list(struct store *s, const char *folder, struct buf *out)
 {
     struct s3 *s3 = s->s3;
-    struct bytes token = BYTES_LIT("");
+    struct buf token = {.tag = MEM_CONN}, prefix = {.tag = MEM_CONN};
+    struct bytes root;
+    enum cli_exit code;
+    (void)bucket_of(s, &root);
+    buf_addf(&prefix, "%.*s%s%s", BYTES_ARG(root), root.len > 0 ? "/" : "",
+             store_path("%s/", folder).text);
+    struct request r = {.method = "GET",
+                        .path = folder,
+                        .body = BYTES_LIT(""),
+                        .reply = &s3->reply,
+                        .prefix = buf_bytes(&prefix),
+                        .names = out,
+                        .token = &token};
     do {
         begin_url(s);
-        buf_add_byte(&s3->url, '?');
-        if (token.len > 0) buf_addf(&s3->url, "continuation-token=");
-        add_encoded(&s3->url, token, false);
+        buf_addf(&s3->url, "?%s", token.len > 0 ? "continuation-token=" : "");
+        add_encoded(&s3->url, buf_bytes(&token), false);
         buf_addf(&s3->url, "%sdelimiter=%%2F&list-type=2&prefix=", token.len > 0 ? "&" : "");
-        add_key(s, store_path("%s/", folder).text, false);
-        enum cli_exit code = send_url(s, "GET", folder, BYTES_LIT(""), &s3->reply);
-        if (code != CLI_OK) return code == CLI_NOT_FOUND ? CLI_FAILED : code;
-        add_names(out, &s3->reply);
-        token = element_of(&s3->reply, "NextContinuationToken");
-    } while (token.len > 0 && bytes_is(element_of(&s3->reply, "IsTruncated"), "true"));
-    return CLI_OK;
+        add_encoded(&s3->url, r.prefix, false);
+        code = send_request(s, &r);
+    } while (code == CLI_OK && token.len > 0);
+    buf_free(&token);
+    buf_free(&prefix);
+    return code;
 }

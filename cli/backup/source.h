@@ -9,6 +9,8 @@
 
 #define SOURCE_LEASE_S 600u /* A node keeps its log so long for a reader that is silent. */
 
+#define CLOCKS_AGREE_US INT64_C(1000000) /* Clocks that differ by less count as equal. */
+
 struct source {
     struct member *member;
     /* By the last source_ask(). Texts lie in the connection's memory until the next call with it. */

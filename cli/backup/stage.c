@@ -160,7 +160,7 @@ static enum cli_exit download_directory(struct download *d)
 {
     struct buf names = {.tag = MEM_CONN};
     enum cli_exit code = store_list(d->from, store_path("%s/log", d->backup->name).text, &names);
-    const struct store_name last = {"MANIFEST"};
+    const struct store_name last = {.text = "MANIFEST"};
     buf_add(&names, &last, sizeof last);
     EACH_IN (const struct store_name, n, &names) {
         if (code != CLI_OK ||

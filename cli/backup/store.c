@@ -109,7 +109,7 @@ static bool write_all(int fd, struct bytes data)
 
 enum cli_exit store_put(struct store *s, const char *path, struct bytes data)
 {
-    if (s->s3 != NULL) return s3_request(s, "PUT", path, data, NULL, NULL);
+    if (s->s3 != NULL) return s3_request(s, "PUT", path, data, NULL);
     struct file_path file = file_of(s, path), fresh = file_of(s, store_path("%s.tmp", path).text);
     make_folders_of(file);
     int fd = open(fresh.text, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0640);
@@ -124,7 +124,7 @@ enum cli_exit store_put(struct store *s, const char *path, struct bytes data)
 enum cli_exit store_get(struct store *s, const char *path, struct buf *out)
 {
     out->len = 0;
-    if (s->s3 != NULL) return s3_request(s, "GET", path, BYTES_LIT(""), out, NULL);
+    if (s->s3 != NULL) return s3_request(s, "GET", path, BYTES_LIT(""), out);
     struct file_path file = file_of(s, path);
     int fd = open(file.text, O_RDONLY | O_CLOEXEC);
     ssize_t n = -1;
@@ -135,25 +135,19 @@ enum cli_exit store_get(struct store *s, const char *path, struct buf *out)
     return code;
 }
 
-enum cli_exit store_size(struct store *s, const char *path, uint64_t *out)
-{
-    struct stat st;
-    if (s->s3 != NULL) return s3_request(s, "HEAD", path, BYTES_LIT(""), NULL, out);
-    if (stat(file_of(s, path).text, &st) != 0) return fail(s, "read", file_of(s, path).text);
-    *out = (uint64_t)st.st_size;
-    return CLI_OK;
-}
-
 enum cli_exit store_remove(struct store *s, const char *path)
 {
-    if (s->s3 != NULL) return s3_request(s, "DELETE", path, BYTES_LIT(""), NULL, NULL);
+    if (s->s3 != NULL) {
+        enum cli_exit code = s3_request(s, "DELETE", path, BYTES_LIT(""), NULL);
+        return code == CLI_NOT_FOUND ? CLI_OK : code;
+    }
     struct file_path file = file_of(s, path);
     return unlink(file.text) == 0 || errno == ENOENT ? CLI_OK : fail(s, "remove", file.text);
 }
 
-void store_add_name(struct buf *names, struct bytes name, bool is_folder)
+void store_add_name(struct buf *names, struct bytes name, bool is_folder, uint64_t bytes)
 {
-    struct store_name n = {{0}};
+    struct store_name n = {.bytes = bytes};
     if (name.len == 0 || name.len + 2 > sizeof n.text || name.data[0] == '.') return;
     memcpy(n.text, name.data, name.len);
     if (is_folder) n.text[name.len] = '/';
@@ -164,12 +158,17 @@ static enum cli_exit list_folder(struct store *s, const char *folder, struct buf
 {
     DIR *d = opendir(file_of(s, folder).text);
     struct stat st;
+    const struct dirent *e;
     if (d == NULL) return errno == ENOENT ? CLI_OK : fail(s, "list", file_of(s, folder).text);
-    for (const struct dirent *e = readdir(d); e != NULL; e = readdir(d))
+    while ((errno = 0, e = readdir(d)) != NULL) {
         if (fstatat(dirfd(d), e->d_name, &st, AT_SYMLINK_NOFOLLOW) == 0)
-            store_add_name(out, bytes_of(e->d_name), S_ISDIR(st.st_mode));
+            store_add_name(out, bytes_of(e->d_name), S_ISDIR(st.st_mode), (uint64_t)st.st_size);
+        else if (errno != ENOENT)
+            break;
+    }
+    enum cli_exit code = errno == 0 ? CLI_OK : fail(s, "list", file_of(s, folder).text);
     (void)closedir(d);
-    return CLI_OK;
+    return code;
 }
 
 static int by_text(const void *a, const void *b)
@@ -183,6 +182,22 @@ enum cli_exit store_list(struct store *s, const char *folder, struct buf *out)
     enum cli_exit code = s->s3 != NULL ? s3_list(s, folder, out) : list_folder(s, folder, out);
     if (out->len > 0)
         qsort(out->data, COUNT_IN(struct store_name, out), sizeof(struct store_name), by_text);
+    return code;
+}
+
+const struct store_name *store_find(const struct buf *names, const char *name)
+{
+    return names->len == 0 ? NULL
+                           : bsearch(name, names->data, COUNT_IN(struct store_name, names),
+                                     sizeof(struct store_name), by_text);
+}
+
+enum cli_exit store_has(struct store *s, const char *folder, const char *name)
+{
+    struct buf names = {.tag = MEM_CONN};
+    enum cli_exit code = store_list(s, folder, &names);
+    if (code == CLI_OK && store_find(&names, name) == NULL) code = CLI_NOT_FOUND;
+    buf_free(&names);
     return code;
 }
 

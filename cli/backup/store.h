@@ -15,12 +15,14 @@ struct store_path store_path(const char *fmt, ...) PRINTF_LIKE(1, 2);
 
 struct s3_options {
     const char *endpoint, *region;
+    double patience_s;
 };
 extern struct s3_options s3_options;
 // clang-format off
 #define S3_OPTIONS \
     {.name = "s3-endpoint", .kind = ARGS_TEXT, .target = &s3_options.endpoint, .value = "URL", .help = "an S3 server other than Amazon's (AWS_ENDPOINT_URL)"}, \
-    {.name = "s3-region", .kind = ARGS_TEXT, .target = &s3_options.region, .value = "NAME", .help = "of the bucket (AWS_REGION)"}
+    {.name = "s3-region", .kind = ARGS_TEXT, .target = &s3_options.region, .value = "NAME", .help = "of the bucket (AWS_REGION)"}, \
+    {.name = "s3-patience", .kind = ARGS_SECONDS, .target = &s3_options.patience_s, .help = "so long a request to S3 is tried again (3m)"}
 // clang-format on
 
 struct store {
@@ -39,14 +41,15 @@ struct store_path store_step_up(struct store *s);
 /* Paths are relative to the root. CLI_NOT_FOUND: there is no such file. */
 enum cli_exit store_put(struct store *s, const char *path, struct bytes data);
 enum cli_exit store_get(struct store *s, const char *path, struct buf *out); /* replaces *out */
-enum cli_exit store_size(struct store *s, const char *path, uint64_t *out);
-enum cli_exit store_remove(struct store *s,
-                           const char *path); /* and folders that it leaves empty */
+enum cli_exit store_remove(struct store *s, const char *path); /* It need not exist. */
 /* Replaces *out by the sorted names in a folder, each a struct store_name; those of folders end in a slash. */
 struct store_name {
-    char text[96];
+    char text[256];
+    uint64_t bytes;
 };
 enum cli_exit store_list(struct store *s, const char *folder, struct buf *out);
+const struct store_name *store_find(const struct buf *names, const char *name); /* or NULL */
+enum cli_exit store_has(struct store *s, const char *folder, const char *name);
 /* Only in a folder. */
 enum cli_exit store_link(struct store *s, const char *from, const char *to);
 enum cli_exit store_rename(struct store *s, const char *from, const char *to);
@@ -64,8 +67,8 @@ enum cli_exit store_remove_all(struct store *s, const char *folder, store_keeps 
 enum cli_exit s3_open(struct store *s);
 void s3_close(struct store *s);
 enum cli_exit s3_request(struct store *s, const char *method, const char *path, struct bytes body,
-                         struct buf *reply_out, uint64_t *size_out);
+                         struct buf *reply_out);
 enum cli_exit s3_list(struct store *s, const char *folder, struct buf *out);
-void store_add_name(struct buf *names, struct bytes name, bool is_folder);
+void store_add_name(struct buf *names, struct bytes name, bool is_folder, uint64_t bytes);
 
 #endif

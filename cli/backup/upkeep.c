@@ -1,18 +1,13 @@
-/* moonctl backup list, verify and prune. */
+/* moonctl backup list and verify. */
 #include <stdio.h>
-#include <stdlib.h>
 
-#include "cli/backup/local.h"
 #include "cli/backup/repository.h"
 #include "cli/moon.h"
 #include "cli/output.h"
-#include "shard/base/clock.h"
+
 #include "shard/base/time_text.h"
 
-#define UNFINISHED_US                                                                              \
-    (INT64_C(86400) * 1000000) /* Older folders without a manifest are left-overs. */
-
-static enum cli_exit none(const struct repository *r)
+enum cli_exit repository_none(const struct repository *r)
 {
     return cli_fail(CLI_NOT_FOUND, NULL, "%s: there is no backup in %s", r->verb, r->store.root);
 }
@@ -39,7 +34,7 @@ static void list_one(const struct backup *b)
 
 enum cli_exit repository_list(struct repository *r)
 {
-    if (r->backups.len == 0 && output_format == OUTPUT_TABLE) return none(r);
+    if (r->backups.len == 0 && output_format == OUTPUT_TABLE) return repository_none(r);
     EACH_IN (struct backup, b, &r->backups) {
         enum cli_exit code = backup_list_archive(r, b);
         if (code != CLI_OK) return code;
@@ -139,7 +134,7 @@ enum cli_exit repository_verify(struct repository *r)
         if (code != CLI_OK && code != CLI_UNHEALTHY) return code;
         damaged += code == CLI_UNHEALTHY;
     }
-    if (r->backups.len == 0) return none(r);
+    if (r->backups.len == 0) return repository_none(r);
     return damaged == 0
                ? CLI_OK
                : cli_fail(
@@ -147,123 +142,4 @@ enum cli_exit repository_verify(struct repository *r)
                      "`moonctl backup create --full` makes one that shares no file with these.",
                      "backup: %zu of %zu are damaged", damaged,
                      COUNT_IN(struct backup, &r->backups));
-}
-
-/* ---- prune */
-
-struct shared_file {
-    char path[256];
-};
-
-static int by_path(const void *a, const void *b)
-{
-    return strcmp(a, b);
-}
-
-static bool is_shared(void *files, const char *path)
-{
-    const struct buf *all = files;
-    return all->len > 0 && bsearch(path, all->data, COUNT_IN(struct shared_file, all),
-                                   sizeof(struct shared_file), by_path) != NULL;
-}
-
-static void list_shared(const struct backup *first, const struct backup *end, struct buf *out)
-{
-    for (const struct backup *b = first; b < end; b++)
-        EACH_IN (const struct part, p, &b->manifest.parts) {
-            EACH_IN (const struct segment, s, &p->segments) {
-                struct shared_file f;
-                snprintf(f.path, sizeof f.path, "%.255s", segment_path("", s).text);
-                if (s->home[0] != 0) buf_add(out, &f, sizeof f);
-            }
-        }
-    if (out->len > 0)
-        qsort(out->data, COUNT_IN(struct shared_file, out), sizeof(struct shared_file), by_path);
-}
-
-/* To reach the oldest moment that is to be kept, the last backup before it stays. Damaged and partial ones do not count. */
-static const struct backup *first_kept(const struct repository *r, const struct retention *keep,
-                                       int64_t now_us)
-{
-    const struct backup *all = (const void *)r->backups.data,
-                        *b = all + COUNT_IN(struct backup, &r->backups);
-    for (uint32_t count = 0; b > all;) {
-        if ((--b)->kind == BACKUP_DAMAGED || backup_is_partial(r, b)) continue;
-        if (++count >= keep->count &&
-            (keep->seconds == 0 || (double)(now_us - b->until_us) >= keep->seconds * 1e6))
-            break;
-    }
-    return b;
-}
-
-static bool is_listed(const struct repository *r, const char *name)
-{
-    EACH_IN (const struct backup, b, &r->backups) {
-        if (strcmp(b->name, name) == 0) return true;
-    }
-    return false;
-}
-
-/* Only folders with the names that moonctl gives are touched. */
-static enum cli_exit remove_left_overs(struct repository *r, int64_t now_us, struct buf *shared)
-{
-    struct buf names = {.tag = MEM_CONN};
-    enum cli_exit code = store_list(&r->store, "", &names);
-    EACH_IN (struct store_name, n, &names) {
-        int64_t us = backup_name_time(n->text);
-        char *slash = strchr(n->text, '/');
-        if (code != CLI_OK || slash == NULL || us == 0 || now_us - us < UNFINISHED_US) continue;
-        *slash = 0;
-        if (!is_listed(r, n->text)) code = store_remove_all(&r->store, n->text, is_shared, shared);
-    }
-    buf_free(&names);
-    return code;
-}
-
-/* Removes what makes the folder a backup. Its other files may still be shared. */
-static enum cli_exit unlist(struct store *s, const struct backup *b)
-{
-    enum cli_exit code = store_remove(s, store_path("%s/log/SOURCE", b->name).text);
-    if (code == CLI_OK || code == CLI_NOT_FOUND)
-        code = store_remove(s, store_path("%s/" MANIFEST_FILE, b->name).text);
-    return code == CLI_NOT_FOUND ? CLI_OK : code;
-}
-
-/* Lists the backups again, because one that was finished meanwhile may share these files. */
-static enum cli_exit remove_files(struct repository *r, const struct buf *folders, int64_t now_us)
-{
-    struct buf shared = {.tag = MEM_CONN};
-    enum cli_exit code = repository_read(r);
-    if (code != CLI_OK) return code;
-    const struct backup *all = (const void *)r->backups.data;
-    if (all != NULL) list_shared(all, all + COUNT_IN(struct backup, &r->backups), &shared);
-    EACH_IN (const struct store_name, folder, folders) {
-        if (code == CLI_OK) code = store_remove_all(&r->store, folder->text, is_shared, &shared);
-    }
-    if (code == CLI_OK) code = remove_left_overs(r, now_us, &shared);
-    buf_free(&shared);
-    return code == CLI_OK ? CLI_OK : store_fail(&r->store, code, r->verb);
-}
-
-enum cli_exit repository_prune(struct repository *r, const struct retention *keep)
-{
-    struct buf folders = {.tag = MEM_CONN};
-    int64_t now_us = clock_wall_us(&clock_real);
-    enum cli_exit code = CLI_OK;
-    if (r->backups.len == 0) return none(r);
-    const struct backup *kept = first_kept(r, keep, now_us), *all = (const void *)r->backups.data;
-    for (const struct backup *b = kept; b-- > all && code == CLI_OK;) {
-        if (backup_name_time(b->name) == 0) continue; /* A backup that was renamed is kept. */
-        if (!keep->dry_run) code = unlist(&r->store, b);
-        store_add_name(&folders, bytes_of(b->name), false);
-        if (code == CLI_OK)
-            fprintf(stderr, "%s %s/%s\n", keep->dry_run ? "would remove" : "removed", r->store.root,
-                    b->name);
-    }
-    if (code != CLI_OK)
-        code = store_fail(&r->store, code, r->verb);
-    else if (!keep->dry_run)
-        code = remove_files(r, &folders, now_us);
-    buf_free(&folders);
-    return code;
 }

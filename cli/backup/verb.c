@@ -10,6 +10,7 @@
 
 #define USAGE "moonctl backup create|run|list|verify|prune|restore URL [DIR] [OPTION…]"
 #define NEXT_USAGE "`moonctl backup --help` shows the form."
+#define CENTURY_S (36525 * 86400.0)
 enum action { CREATE, RUN, LIST, VERIFY, PRUNE, RESTORE };
 
 static const char epilogue[] =
@@ -58,7 +59,7 @@ static enum cli_exit create(struct backup_args *a, struct repository *r)
 {
     struct peer *node = &a->source.node;
     bool in_cluster;
-    if (a->source.dir != NULL) return local_create(r, &a->source);
+    if (a->source.dir != NULL) return local_create(r, &a->source, a->schedule.create.adopted);
     enum cli_exit code = peer_open(node);
     if (code != CLI_OK) return code;
     const char *why = obstacle(node, &in_cluster);
@@ -71,7 +72,7 @@ static enum cli_exit create(struct backup_args *a, struct repository *r)
                 ? ". THAT IS ONLY THE SLOTS OF ITS GROUP: back up each primary of the cluster"
                 : "");
     node->target.ask_password = false;
-    return local_create(r, &a->source);
+    return local_create(r, &a->source, a->schedule.create.adopted);
 }
 
 /* ---- restore into a directory */
@@ -159,10 +160,11 @@ static int parse(struct backup_args *a, int argc, char **argv, enum cli_exit *co
         {.name = "full", .kind = ARGS_FLAG, .target = &s->create.full, .help = "share no file with the last backup"},
         {.name = "from-primaries", .kind = ARGS_FLAG, .target = &s->create.from_primaries, .help = "read no replica"},
         {.name = "max-rate", .kind = ARGS_U64, .target = &s->create.max_rate, .value = "BYTES", .help = "read at most so much a second, such as 50mb"},
-        {.name = "every", .kind = ARGS_SECONDS, .target = &s->every_s, .help = "run: time between backups (1d)"},
+        {.name = "every", .kind = ARGS_SECONDS, .target = &s->every_s, .max = CENTURY_S, .help = "run: time between backups (1d)"},
         {.name = "interval", .kind = ARGS_SECONDS, .target = &s->interval_s, .help = "run: time between pieces of the archive (5s)"},
-        {.name = "keep", .kind = ARGS_SECONDS, .target = &s->keep.seconds, .help = "remove what is not needed to go back so far, such as 7d"},
+        {.name = "keep", .kind = ARGS_SECONDS, .target = &s->keep.seconds, .max = CENTURY_S, .help = "remove what is not needed to go back so far, such as 7d"},
         {.name = "keep-last", .kind = ARGS_U32, .target = &s->keep.count, .min = 1, .max = UINT32_MAX, .help = "remove all but so many backups"},
+        {.name = "adopt", .kind = ARGS_TEXT, .target = &s->create.adopted, .value = "BACKUP", .help = "take over the URL of another cluster, whose newest backup this is"},
         {.name = "dry-run", .kind = ARGS_FLAG, .target = &s->keep.dry_run, .help = "prune: only show what would go"},
         {.name = "part", .kind = ARGS_U32, .target = &a->part, .help = "restore: which group (0: that of the node which create asked)"},
         {.name = "dir", .kind = ARGS_TEXT, .target = &a->source.dir, .help = "create: the data directory of a stopped node"},

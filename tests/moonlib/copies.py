@@ -36,6 +36,11 @@ def done(*argv, env=None):
     return out
 
 
+def call(server, *words):
+    with server.client() as client:
+        return client.call(*words)
+
+
 class Running:
     """A verb of moonctl that runs until it is stopped."""
 

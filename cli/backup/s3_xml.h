@@ -1,0 +1,18 @@
+/* cli/backup/s3_xml.h: the XML documents of S3, read by expat. Pure. */
+#ifndef MOON_CLI_BACKUP_S3_XML_H
+#define MOON_CLI_BACKUP_S3_XML_H
+
+#include "shard/base/buf.h"
+
+struct s3_error {
+    char code[64], message[256];
+};
+/* Returns true if the text is an error document. */
+bool s3_read_error(struct bytes xml, struct s3_error *out);
+
+/* Reads one page of ListObjectsV2 for `prefix`, and appends a struct store_name for each file and folder. It replaces *token by that
+ * of the next page, which is empty after the last. Returns NULL, or why the page cannot be trusted; then nothing has changed. */
+const char *s3_read_page(struct bytes xml, struct bytes prefix, struct buf *names,
+                         struct buf *token);
+
+#endif
