@@ -72,11 +72,18 @@ struct member *members_find(const struct members *list, const char *id_or_addres
     return NULL;
 }
 
+/* A node in proxy mode then speaks for itself alone. Earlier releases do so after READONLY. */
+void peer_ask_node_only(struct peer *p)
+{
+    (void)PEER_TRY(p, "CLIENT", "CAPA", "node");
+}
+
 struct members members_read(struct peer *node, bool alone)
 {
     struct members list = {
         .cluster =
             !alone && bytes_is(fields_get(PEER_CALL(node, "HELLO"), "mode")->text, "cluster")};
+    if (list.cluster || alone) peer_ask_node_only(node);
     const struct resp_value *nodes = list.cluster ? PEER_TRY(node, "CLUSTER", "NODES") : NULL;
     struct bytes lines = nodes != NULL ? nodes->text : BYTES_LIT("");
     if (nodes != NULL)
@@ -110,7 +117,7 @@ struct peer *member_peer(struct member *m)
     if (m->peer == NULL) {
         m->peer = &m->own;
         if (m->failed) m->own.target.timeout_s = 1;
-        (void)peer_connect(m->peer);
+        if (peer_connect(m->peer)) peer_ask_node_only(m->peer);
     }
     return m->peer;
 }

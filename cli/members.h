@@ -25,6 +25,7 @@ struct members {
 
 /* `node` is borrowed, as the connection of `self`. `alone`: leave the others out. A failure sticks to `node`. */
 struct members members_read(struct peer *node, bool alone);
+void peer_ask_node_only(struct peer *p); /* members_read() and member_peer() call it */
 void members_free(struct members *list);
 void members_add(struct members *list, const struct member *m); /* before any member_peer() */
 struct member *members_find(const struct members *list, const char *id_or_address); /* or NULL */

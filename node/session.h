@@ -24,6 +24,10 @@ static inline bool acl_may_all(uint16_t user)
     return acl_free[user];
 }
 
+/* A bit of session.access beside those of enum exec_access: the script comes from a client of the
+ * one address, which expects the keys of the whole cluster. */
+#define ACCESS_ONE_ADDRESS 4u
+
 enum reply_mode { REPLY_ON, REPLY_OFF, REPLY_SKIP_NEXT, REPLY_SKIP_THIS };
 
 struct session {
@@ -35,6 +39,7 @@ struct session {
     bool no_evict;
     bool readonly;        /* Set by READONLY: a replica may answer reads. */
     bool wants_proxy;     /* Set by CLIENT CAPA proxy: serve it as under `cluster-mode proxy`. */
+    bool wants_node;      /* Set by CLIENT CAPA node: serve it as under `cluster-mode redirect`. */
     bool takes_redirects; /* Set by CLIENT CAPA redirect. */
     uint8_t reply_mode;   /* An enum reply_mode. */
     /* Set by CLIENT SETNAME, or NULL. The session owns it (MEM_CONN, strlen + 1 bytes). */

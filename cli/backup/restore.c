@@ -225,15 +225,15 @@ static enum cli_exit begin(struct restore *r, struct peer *scratch)
     enum cli_exit code = r->workspace != NULL ? find_workspace(r, scratch) : check_target(r);
     if (code != CLI_OK) return code;
     bool other_databases =
-        s->members.cluster && (databases[0] >> 1 | databases[1] | databases[2] | databases[3]) != 0;
+        !s->has_databases && (databases[0] >> 1 | databases[1] | databases[2] | databases[3]) != 0;
     if (other_databases && r->load.prefix.len > 0) {
         other_databases = false;
         (void)count_wanted(r, scratch, &other_databases);
     }
     if (other_databases)
         return cli_fail(
-            CLI_REFUSED, "Restore into a single node.",
-            "restore: the backup has keys outside database 0, the only one of a cluster");
+            CLI_REFUSED, "Run `moonctl cluster upgrade finish`, or restore into a single node.",
+            "restore: the backup has keys outside database 0, the only one of this cluster");
     r->has_begun = true;
     clear_target(r, scratch);
     load_begin(&r->load);

@@ -63,8 +63,9 @@ static bool connect_feed(struct feed *f)
 {
     peer_forget(&f->peer);
     if (f->peer.link.fd >= 0 && f->peer.failure == CLI_OK) return true;
-    return peer_connect(&f->peer) &&
-           (!f->follower->from_cluster || PEER_CALL(&f->peer, "READONLY")->type != RESP_NULL);
+    if (!peer_connect(&f->peer)) return false;
+    if (f->follower->from_cluster) peer_ask_node_only(&f->peer);
+    return (!f->follower->from_cluster || PEER_CALL(&f->peer, "READONLY")->type != RESP_NULL);
 }
 
 /* The address that was given, or else any primary that is known. */

@@ -192,12 +192,12 @@ static size_t find_keys(struct replay *r, const struct bytes *argv, uint32_t arg
 
 /* ---- keys of several slots, which only a single server can have in one command */
 
-static void copy_key(struct replay *r, struct bytes from, struct bytes to)
+static void copy_key(struct replay *r, uint32_t db, struct bytes from, struct bytes to)
 {
     struct sink *s = r->sink;
     int64_t expire_ms =
-        SINK_CALL(s, sink_lane(s, from), 0, BYTES_LIT("PEXPIRETIME"), from)->integer;
-    const struct resp_value *value = SINK_CALL(s, sink_lane(s, from), 0, BYTES_LIT("DUMP"), from);
+        SINK_CALL(s, sink_lane(s, from), db, BYTES_LIT("PEXPIRETIME"), from)->integer;
+    const struct resp_value *value = SINK_CALL(s, sink_lane(s, from), db, BYTES_LIT("DUMP"), from);
     const struct bytes restore[] = {BYTES_LIT("RESTORE"),
                                     to,
                                     NUMBER(expire_ms > 0 ? expire_ms : 0),
@@ -206,15 +206,25 @@ static void copy_key(struct replay *r, struct bytes from, struct bytes to)
                                     BYTES_LIT("REPLACE")};
     sink_expect(s, value, from);
     if (value->null)
-        sink_send(s, 0, to, (const struct bytes[]){BYTES_LIT("UNLINK"), to}, 2);
+        sink_send(s, db, to, (const struct bytes[]){BYTES_LIT("UNLINK"), to}, 2);
     else
-        sink_send(s, 0, to, restore, COUNT_OF(restore));
+        sink_send(s, db, to, restore, COUNT_OF(restore));
 }
 
 static bool writes_only_first(struct bytes name)
 {
     return bytes_is(name, "PFMERGE") ||
            (name.len > 5 && bytes_is(bytes_view(name.data + name.len - 5, 5), "STORE"));
+}
+
+/* Returns the database of a command's i-th key. */
+static uint32_t database_of(const struct replay *r, const struct bytes *argv, uint32_t argc,
+                            size_t i)
+{
+    uint64_t db = r->db;
+    for (uint32_t at = 3; i == 1 && bytes_is(argv[0], "COPY") && at + 1 < argc; at++)
+        if (bytes_is(argv[at], "DB") && !num_parse_u64(argv[at + 1], &db)) db = r->db;
+    return (uint32_t)db;
 }
 
 /* The command runs on copies of its keys in one slot, and those are copied back. */
@@ -232,13 +242,14 @@ static void run_on_copies(struct replay *r, const struct bytes *argv, uint32_t a
             same++;
         if (same == i) snprintf(names[i], sizeof names[i], BORROWED_KEY, i);
         words[at[i]] = bytes_of(names[same]);
-        if (same == i) copy_key(r, argv[at[i]], words[at[i]]);
+        if (same == i) copy_key(r, database_of(r, argv, argc, i), argv[at[i]], words[at[i]]);
     }
-    sink_send(r->sink, 0, words[at[0]], words, argc);
+    sink_send(r->sink, r->db, words[at[0]], words, argc);
     for (size_t i = 0; i < count; i++) {
         if (names[i][0] == 0) continue;
-        if (i == 0 || !writes_only_first(argv[0])) copy_key(r, words[at[i]], argv[at[i]]);
-        sink_send(r->sink, 0, words[at[i]],
+        uint32_t db = database_of(r, argv, argc, i);
+        if (i == 0 || !writes_only_first(argv[0])) copy_key(r, db, words[at[i]], argv[at[i]]);
+        sink_send(r->sink, db, words[at[i]],
                   (const struct bytes[]){BYTES_LIT("UNLINK"), words[at[i]]}, 2);
     }
     mem_free(MEM_CONN, names, count * sizeof *names);
@@ -271,7 +282,7 @@ static void send_with_keys(struct replay *r, const struct bytes *argv, uint32_t 
     size_t count = find_keys(r, argv, argc);
     const uint32_t *at = (const void *)r->keys.data;
     bool across = false;
-    for (size_t i = 1; i < count && r->db == 0; i++)
+    for (size_t i = 1; i < count; i++)
         across |= slot_of_key(argv[at[i]]) != slot_of_key(argv[at[0]]);
     if (count == 0)
         sink_send_to(s, s->lanes, r->db, argv, argc);
@@ -289,17 +300,23 @@ static bool is_of_source(void *replay, uint32_t db, struct bytes key)
     return is_wanted(replay, key);
 }
 
+static bool is_of_database(void *replay, uint32_t db, struct bytes key)
+{
+    return db == ((struct replay *)replay)->db && is_wanted(replay, key);
+}
+
 static void flush(struct replay *r, const struct bytes *argv, uint32_t argc)
 {
     if (r->from_cluster) {
         note_wide(r);
-        (void)sink_scan(r->sink, BYTES_LIT(""), is_of_source, r);
+        (void)sink_scan(r->sink, BYTES_LIT(""),
+                        bytes_is(argv[0], "FLUSHDB") ? is_of_database : is_of_source, r);
         return;
     }
-    if (r->db != 0 && r->sink->members.cluster && bytes_is(argv[0], "FLUSHDB"))
+    if (r->db != 0 && !r->sink->has_databases && bytes_is(argv[0], "FLUSHDB"))
         return; /* Nothing was taken from there. */
     EACH_LANE (l, r->sink) {
-        sink_send_to(r->sink, l, r->sink->members.cluster ? 0 : r->db, argv, argc);
+        sink_send_to(r->sink, l, r->sink->has_databases ? r->db : 0, argv, argc);
     }
 }
 

@@ -40,8 +40,7 @@ static void add_lane(struct sink *s, struct member *m)
     m->peer = NULL; /* A lane has a connection of its own. */
     m->own.verb = s->entry.verb;
     struct peer *p = member_peer(m);
-    if (s->members.cluster)
-        (void)PEER_CALL(p, "READONLY"); /* A node in proxy mode then speaks for itself alone. */
+    if (s->members.cluster) (void)PEER_CALL(p, "READONLY"); /* See peer_ask_node_only(). */
     if (p->target.timeout_s > 0 && p->target.timeout_s < REPLY_S_MIN)
         p->target.timeout_s = REPLY_S_MIN;
     s->lanes[s->count++] = (struct lane){.peer = p, .keys.tag = MEM_CONN};
@@ -57,6 +56,9 @@ struct sink *sink_open(const struct peer *like)
     s->payload.tag = s->batch.text.tag = MEM_CONN;
     (void)peer_connect(&s->entry);
     s->members = members_read(&s->entry, false);
+    s->has_databases =
+        !s->members.cluster || PEER_TRY(&s->entry, "SELECT", "1")->type != RESP_ERROR;
+    if (s->members.cluster) (void)PEER_CALL(&s->entry, "SELECT", "0");
     s->may_pass = !sink_is_ok(s);
     s->lanes = mem_zalloc(MEM_CONN, s->members.count * sizeof *s->lanes);
     EACH_MEMBER (m, &s->members) {

@@ -22,6 +22,7 @@ struct batch {       /* keys of one slot and database that sink_load() has not s
 struct sink {
     struct peer entry; /* The failures of all lanes stick to this one. */
     struct members members;
+    bool has_databases; /* False for a cluster that has only database 0. */
     struct lane *lanes;
     size_t count;
     uint16_t lane_of[SLOT_COUNT];

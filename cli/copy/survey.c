@@ -254,10 +254,10 @@ static enum cli_exit judge(struct survey *s, size_t primaries)
         return cli_fail(CLI_REFUSED,
                         "If its keys are to be replaced, give --replace-live, once and by hand.",
                         "import: %s", why);
-    if (s->other_databases && s->target->members.cluster)
+    if (s->other_databases && !s->target->has_databases)
         return cli_fail(
-            CLI_REFUSED, "Move those keys, or import into a single node.",
-            "import: the source has keys outside database 0, the only one of a cluster");
+            CLI_REFUSED, "Run `moonctl cluster upgrade finish`, or import into a single node.",
+            "import: the source has keys outside database 0, the only one of this cluster");
     if (unloadable > 0 && !im->skips_refused)
         return cli_fail(CLI_REFUSED, "--skip-refused goes on without them.",
                         "import: Moon cannot load the keys or libraries that are named above");

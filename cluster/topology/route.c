@@ -15,7 +15,9 @@ enum route route_slots(const struct slotmap *m, uint16_t me, const struct route_
     uint16_t group = m->group_of[slots[0]];
     if (group == SLOTMAP_NONE) return ROUTE_UNSERVED;
     for (uint32_t i = 1; i < count; i++)
-        if (slots[i] != slots[0]) return ROUTE_CROSSSLOT;
+        if (slots[i] != slots[0] &&
+            (m->group_of[slots[i]] != group || !route_crosses_slots(m, rules)))
+            return ROUTE_CROSSSLOT;
     if (unlikely(!is_up(m, rules))) {
         if (!rules->reads_when_down) return ROUTE_DOWN;
         if (writes) return ROUTE_DOWN_WRITE;

@@ -10,7 +10,7 @@
 enum route {
     ROUTE_HERE,
     ROUTE_UNSERVED,   /* No group owns the slot. */
-    ROUTE_CROSSSLOT,  /* The keys are in different slots. */
+    ROUTE_CROSSSLOT,  /* The keys are in different groups, or slots (route_crosses_slots()). */
     ROUTE_DOWN,       /* The cluster is down: slots are unserved, or the map is unconfirmed. */
     ROUTE_DOWN_WRITE, /* The cluster is down and allows reads, but this is a write. */
     ROUTE_MOVED,      /* The slot belongs to another node. */
@@ -19,7 +19,16 @@ enum route {
 struct route_rules {
     bool full_coverage;   /* The setting cluster-require-full-coverage. */
     bool reads_when_down; /* The setting cluster-allow-reads-when-down. */
+    bool cross_slot;      /* The setting cluster-allow-cross-slot. */
 };
+
+/* From this feature level on, a cluster has numbered databases, and a request may use any keys of
+ * one group. */
+#define ONE_ADDRESS_LEVEL 3u
+static inline bool route_crosses_slots(const struct slotmap *m, const struct route_rules *rules)
+{
+    return rules->cross_slot && m->level >= ONE_ADDRESS_LEVEL;
+}
 
 /* Routes a request whose keys hash to slots[0] to slots[count - 1]. `me` is this node's index in
  * the map. */

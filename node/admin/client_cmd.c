@@ -3,6 +3,7 @@
  * are in clients.c. */
 #include <limits.h>
 
+#include "cluster/topology/route.h"
 #include "node/admin/client.h"
 #include "node/admin/pause.h"
 #include "node/commands.h"
@@ -40,9 +41,15 @@ static void run_quit(struct call *c)
     conn_close_after_reply(call_conn(c));
 }
 
+static bool has_one_database(const struct call *c)
+{
+    const struct slotmap *map = call_conn(c)->worker->map;
+    return map != NULL && map->level < ONE_ADDRESS_LEVEL;
+}
+
 static void follow_select(struct call *c, struct session *s)
 {
-    int64_t db, databases = config.cluster_enabled ? 1 : (int64_t)config.databases;
+    int64_t db, databases = has_one_database(c) ? 1 : (int64_t)config.databases;
     if (num_parse_i64(c->argv[1], &db) && db >= 0 && db < databases) s->db = (uint8_t)db;
 }
 
@@ -54,7 +61,7 @@ static void run_select(struct call *c)
         error = ERR_NOT_INT;
     else if (db < INT_MIN || db > INT_MAX)
         error = "ERR value is out of range, value must between -2147483648 and 2147483647";
-    else if (config.cluster_enabled && db != 0)
+    else if (has_one_database(c) && db != 0)
         error = "ERR SELECT is not allowed in cluster mode";
     else if (db < 0 || db >= (int64_t)config.databases)
         error = "ERR DB index is out of range";
@@ -196,6 +203,7 @@ static void run_capa(struct call *c)
     for (uint32_t i = 2; i < c->argc; i++) {
         if (bytes_is(c->argv[i], "redirect")) call_conn(c)->session.takes_redirects = true;
         if (bytes_is(c->argv[i], "proxy")) call_conn(c)->session.wants_proxy = true;
+        if (bytes_is(c->argv[i], "node")) call_conn(c)->session.wants_node = true;
     }
     reply_ok(c->reply);
 }

@@ -67,6 +67,9 @@ static void run_sent(struct call *c)
     enum rc rc = shard_may_run(s, commands_by_id(c->spec->id)->flags & CMD_DENYOOM, 0);
     if (rc != RC_OK)
         shard_reply_refused(c->reply, rc);
+    else if (c->db != 0 && rule->sub == NULL)
+        reply_error(c->reply, "ERR A cluster has indexes, dictionaries and retention rules only in "
+                              "database 0: send SELECT 0 first");
     else if (rule->kind.plan != settings__set || settings__check(c))
         change__send(c, &rule->kind);
 }

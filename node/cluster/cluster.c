@@ -20,6 +20,7 @@
 #include "shard/script/script.h"
 
 _Atomic uint64_t cluster_map_version;
+struct cluster_proxy cluster_proxy;
 void (*cluster_before_map)(const struct slotmap *map, uint16_t me);
 
 /* The newest slot map. The lock is held only to swap it or take a reference. */
@@ -143,30 +144,22 @@ bool cluster_settings_fit(void)
     return false;
 }
 
-/* ---- Checking the data that was loaded at startup. */
-
-bool cluster_data_fits(void)
-{
-    if (!config.cluster_enabled) return true;
-    for (uint32_t i = 0; i < node.shards; i++)
-        for (uint32_t db = 1; db < DATABASES_MAX; db++) {
-            if (db_count(node.workers[i]->shard.ks, (uint8_t)db) == 0) continue;
-            log_warning(
-                "start",
-                "there are keys in database %u{db}: in cluster mode only database 0 exists. "
-                "Start without cluster-enabled and move them",
-                db);
-            return false;
-        }
-    return true;
-}
+/* ---- Counting keys. */
 
 uint64_t cluster_keys(void)
 {
     uint64_t keys = 0;
     for (uint32_t i = 0; i < node.shards; i++)
-        keys += db_count(node.workers[i]->shard.ks, 0);
+        for (uint32_t db = 0; db < config.databases; db++)
+            keys += db_count(node.workers[i]->shard.ks, (uint8_t)db);
     return keys;
+}
+
+uint64_t cluster_slot_keys(const struct shard *s, uint16_t slot)
+{
+    struct db_slot_stats stats;
+    db_slot_stats(s->ks, slot, &stats);
+    return stats.keys;
 }
 
 /* ---- Checking requests against the slot map. */
@@ -174,7 +167,21 @@ uint64_t cluster_keys(void)
 struct route_rules cluster_rules(void)
 {
     return (struct route_rules){.full_coverage = cluster_opts.full_coverage,
-                                .reads_when_down = cluster_opts.reads_when_down};
+                                .reads_when_down = cluster_opts.reads_when_down,
+                                .cross_slot = cluster_opts.cross_slot};
+}
+
+bool cluster_crosses_slots(const struct slotmap *m)
+{
+    struct route_rules rules = cluster_rules();
+    return route_crosses_slots(m, &rules);
+}
+
+bool cluster_has_other_groups(const struct worker *w)
+{
+    uint16_t group = w->map->nodes[w->map_me].group;
+    return w->map->marks_count > 0 ||
+           w->map->slots_count > (group != SLOTMAP_NONE ? w->map->groups[group].slots_count : 0u);
 }
 
 /* Returns true for a COPY whose DB option names a database other than 0. Invalid arguments give
@@ -193,7 +200,8 @@ static bool copies_elsewhere(const struct request *rq)
     return elsewhere;
 }
 
-/* Returns the error for a command that needs a database other than 0, or NULL. */
+/* Returns the error for a command that needs a database other than 0 at a lower feature level, or
+ * NULL. */
 static const char *refused_database(const struct request *rq)
 {
     if (rq->spec->opcode == OP_SWAPDB) return "ERR SWAPDB is not allowed in cluster mode";
@@ -203,28 +211,39 @@ static const char *refused_database(const struct request *rq)
     return NULL;
 }
 
-static const char *refused_change(const struct request *rq)
+static const char *refused_change(const struct worker *w, const struct request *rq)
 {
-    const struct worker *w = unlikely(rq->spec->proxy == VIA_CATALOG) ? worker_self() : NULL;
-    if (w != NULL && has_older_member(w->map) && search_is_new_change(&w->shard, rq))
+    if (unlikely(rq->spec->proxy == VIA_CATALOG) && has_older_member(w->map) &&
+        search_is_new_change(&w->shard, rq))
         return "ERR this command or one of its options cannot be used while a member of the "
-               "cluster "
-               "runs the previous release, which could not follow it. Upgrade the nodes that "
-               "`moonctl cluster upgrade status` names";
-    return refused_database(rq);
+               "cluster runs the previous release, which could not follow it. Upgrade the nodes "
+               "that `moonctl cluster upgrade status` names";
+    if (unlikely(w->map->level < ONE_ADDRESS_LEVEL)) return refused_database(rq);
+    return rq->spec->opcode == OP_SWAPDB && cluster_has_other_groups(w)
+               ? "ERR SWAPDB is not allowed in a cluster of several primaries, which cannot all "
+                 "swap at one moment"
+               : NULL;
+}
+
+/* Returns why this node may not run a request although it has the keys that it names, or NULL. */
+static const char *refused(const struct worker *w, const struct request *rq)
+{
+    if (unlikely(rq->spec->any_key != NULL) && rq->spec->any_key(rq->argv, rq->argc) &&
+        (cluster_has_other_groups(w) || !cluster_opts.cross_slot))
+        return "ERR BY option of SORT denied in cluster mode when keys formed by the pattern may "
+               "be in different slots, and so is GET";
+    return (rq->spec->flags & CMD_WRITE) != 0 ? refused_change(w, rq) : NULL;
 }
 
 const char *cluster_refuses(const struct request *rq)
 {
+    const struct worker *w = worker_self();
     int64_t db;
-    if (!config.cluster_enabled) return NULL;
-    if ((rq->spec->traits & TRAIT_SELECTS_DB) && num_parse_i64(rq->argv[1], &db) && db != 0)
+    if (w->map == NULL) return NULL;
+    if ((rq->spec->traits & TRAIT_SELECTS_DB) && w->map->level < ONE_ADDRESS_LEVEL &&
+        num_parse_i64(rq->argv[1], &db) && db != 0)
         return "ERR SELECT is not allowed in cluster mode";
-    if (rq->spec->any_key != NULL && rq->spec->any_key(rq->argv, rq->argc))
-        return "ERR BY option of SORT denied in cluster mode when keys formed by the pattern may "
-               "be in different slots, and "
-               "so is GET";
-    return refused_change(rq);
+    return refused(w, rq);
 }
 
 static enum route route(struct worker *w, const struct request *rq, uint16_t *slot_out)
@@ -285,7 +304,7 @@ bool cluster_admits(struct conn *c, const struct request *rq, struct reply *repl
     uint16_t slot = 0;
     enum route r = has_keys ? route(w, rq, &slot) : ROUTE_HERE;
     if (likely(r == ROUTE_HERE)) {
-        const char *error = (spec->flags & CMD_WRITE) != 0 ? refused_change(rq) : NULL;
+        const char *error = refused(w, rq);
         if (likely(error == NULL)) return true;
         reply_error(reply, error);
     } else if (awaits_confirmation(w, r)) {
@@ -318,7 +337,7 @@ const char *cluster_refuses_script(const struct request *rq, uint16_t *slot)
     case ROUTE_MOVED:
         return "Script attempted to access a non local key in a cluster node";
     }
-    if (slot == NULL || own == SLOTMAP_NONE) return NULL;
+    if (slot == NULL || own == SLOTMAP_NONE || cluster_crosses_slots(w->map)) return NULL;
     if (*slot == SCRIPT_NO_SLOT) *slot = own;
     return *slot == own ? NULL
                         : "Script attempted to access keys that do not hash to the same slot";
@@ -331,14 +350,15 @@ bool cluster_admits_next(const struct conn *c, const struct request *rq, uint16_
     struct worker *w = c->worker;
     uint16_t own = *slot;
     /* The command may have been queued before CLUSTER ENABLE. */
-    const char *refusal = (rq->spec->flags & CMD_WRITE) != 0 ? refused_change(rq) : NULL;
+    const char *refusal = refused(w, rq);
     if (refusal != NULL) {
         reply_error(reply, refusal);
         return false;
     }
     if (rq->spec->keys.first == 0 && rq->spec->key_specs_count == 0) return true;
     enum route r = route_inside(w, rq, &own);
-    if (r == ROUTE_HERE && *slot != SLOTMAP_NONE && own != *slot) r = ROUTE_CROSSSLOT;
+    if (r == ROUTE_HERE && *slot != SLOTMAP_NONE && own != *slot && !cluster_crosses_slots(w->map))
+        r = ROUTE_CROSSSLOT;
     if (r != ROUTE_HERE) {
         route_reply(r, w->map, own, cluster_client_of(c), reply);
         return false;

@@ -23,7 +23,7 @@ enum cluster_mode { CLUSTER_MODE_REDIRECT, CLUSTER_MODE_PROXY };
 /* The cluster settings, except for cluster-enabled, which is config.cluster_enabled. */
 struct cluster_opts {
     uint32_t mode; /* An enum cluster_mode. */
-    bool full_coverage, reads_when_down, proxy_splits_multi;
+    bool full_coverage, reads_when_down, cross_slot, proxy_splits_multi;
     uint32_t port; /* The bus port; 0 means the client port plus 10,000. */
     char bus_bind[CONFIG_BIND_MAX][64];
     uint32_t bus_bind_count; /* 0 means that the bus uses the `bind` setting. */
@@ -77,10 +77,6 @@ bool cluster_claim_slots(struct worker *w);
 /* ---- The main thread calls this function at startup. It validates the cluster settings; on
  * false it has logged the reason. */
 bool cluster_settings_fit(void);
-/* ---- Called on the main thread, once all shards have loaded their data and before the data
- * changes. */
-/* Checks that cluster mode can serve the data. On false it has logged the reason. */
-bool cluster_data_fits(void);
 
 /* ---- Any worker may use what follows. */
 /* A counter that rises with each new slot map, and with each answer of the control thread to
@@ -89,11 +85,11 @@ extern _Atomic uint64_t cluster_map_version;
 /* Checks a request in cluster mode (w->map is set). Returns false if it may not run now: either
  * `reply` has the error or redirection, or the request was postponed (conn_postpone()). */
 bool cluster_admits(struct conn *c, const struct request *rq, struct reply *reply);
-/* Checks a command that a script calls against the limits of cluster mode, such as having only
- * database 0. Returns the error, or NULL if it may run. */
+/* Checks a command that a script calls against the limits of cluster mode, such as SORT with
+ * patterns among several groups. Returns the error, or NULL if it may run. */
 const char *cluster_refuses(const struct request *rq);
-/* Checks the next command of an EXEC, whose keys must all be in one slot of this node. *slot is
- * the slot of the keys so far, initially SLOTMAP_NONE. On false, `reply` has the error. */
+/* Checks the next command of an EXEC, whose keys must all belong to this node. *slot is
+ * a slot of the keys so far, initially SLOTMAP_NONE. On false, `reply` has the error. */
 bool cluster_admits_next(const struct conn *c, const struct request *rq, uint16_t *slot,
                          struct reply *reply);
 /* Checks that the keys of a command that a script calls belong to this node. Returns Redis's
@@ -102,8 +98,20 @@ bool cluster_admits_next(const struct conn *c, const struct request *rq, uint16_
 const char *cluster_refuses_script(const struct request *rq, uint16_t *slot);
 /* Without cluster mode, replies with an error and returns false. */
 bool cluster_is_on(struct call *c);
-/* Returns the number of keys in database 0, summed over all shards. */
+/* Returns the number of keys in all databases and shards. */
 uint64_t cluster_keys(void);
+/* Returns the number of keys that a shard has in the slot, in all databases. */
+uint64_t cluster_slot_keys(const struct shard *s, uint16_t slot);
+/* Returns true if another group owns slots or may hold keys of a marked slot. */
+bool cluster_has_other_groups(const struct worker *w);
+/* Returns true if a request may use keys in several slots of one group. */
+bool cluster_crosses_slots(const struct slotmap *m);
+/* node/proxy sets these functions. Where this node would answer MOVED, they forward the request
+ * instead and return true, if the client uses the one address. */
+extern struct cluster_proxy {
+    bool (*takes_request)(struct conn *c, const struct request *rq);
+    bool (*takes_blocked)(struct conn *c); /* For the request in which c is blocked. */
+} cluster_proxy;
 void cluster_self(struct ctl_self *out); /* Fills in what this node announces, from the settings. */
 /* Copies the control thread's latest report on the Raft log. */
 void cluster_control(struct cluster_control *out);

@@ -150,6 +150,7 @@ static void run_replicas(struct call *c)
 
 struct slot_query {
     uint16_t slot;
+    uint8_t db;
     bool names;    /* True for GETKEYSINSLOT, false for COUNTKEYSINSLOT. */
     uint64_t most; /* The most names to return. */
 };
@@ -171,15 +172,24 @@ static void slot_part(struct worker *w, void *arg, struct buf *out)
 {
     const struct slot_query *q = arg;
     if (slot_shard(q->slot, node.shards) != w->index) return;
-    uint64_t keys = db_slot_count(w->shard.ks, 0, q->slot);
+    uint64_t keys = db_slot_count(w->shard.ks, q->db, q->slot);
     struct slot_names n = {.reply = {.out = out, .proto = 2},
                            .left = keys < q->most ? keys : q->most};
     if (!q->names) {
         reply_i64(&n.reply, (int64_t)keys);
         return;
     }
+    /* A tool that knows only database 0 would now give the slot away, with those keys left here. */
+    if (keys == 0 && q->db == 0 && migration_is_migrating(w, q->slot) &&
+        cluster_slot_keys(&w->shard, q->slot) > 0) {
+        reply_error(
+            &n.reply,
+            "ERR The slot still has keys in other databases than 0. SELECT those and MIGRATE them, "
+            "or end this move with CLUSTER SETSLOT and use `moonctl slots move`");
+        return;
+    }
     reply_array(&n.reply, (int64_t)n.left);
-    db_slot_each(w->shard.ks, 0, q->slot, add_name, &n);
+    db_slot_each(w->shard.ks, q->db, q->slot, add_name, &n);
 }
 
 static void slot_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
@@ -194,6 +204,7 @@ static void ask_slot(struct call *c, struct slot_query query)
 {
     struct slot_query *q = mem_alloc(MEM_EXEC, sizeof *q);
     *q = query;
+    q->db = c->db;
     worker_everywhere(c, slot_part, slot_join, q);
 }
 
@@ -308,7 +319,7 @@ static bool is_marked(const struct call *c, uint16_t slot)
 static bool holds_keys(const struct call *c, uint16_t slot)
 {
     if (!barrier_begin(call_conn(c)->worker)) return true;
-    bool holds = db_slot_count(node.workers[slot_shard(slot, node.shards)]->shard.ks, 0, slot) > 0;
+    bool holds = cluster_slot_keys(&node.workers[slot_shard(slot, node.shards)]->shard, slot) > 0;
     barrier_end();
     return holds;
 }

@@ -1,7 +1,8 @@
 /* node/cluster/enable.c: CLUSTER ENABLE turns a running node into a cluster of one that owns all
  * slots, so that others can join it. It runs on worker 0.
  *
- * The node first takes the slots in the Raft log that it keeps anyway. Then, with all shards
+ * The node first takes the slots in the Raft log that it keeps anyway, and raises the feature level
+ * there, so that its clients keep their databases and transactions. Then, with all shards
  * paused, that log moves to the control thread and the modules of cluster mode are opened. Each
  * worker takes its first slot map at its next event-loop iteration, and routes by it from then
  * on. A marker file in the data directory makes later starts use cluster mode too. */
@@ -16,6 +17,7 @@
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
 #include "shard/base/log.h"
+#include "shard/exec/engines.h"
 
 #define MARK_NAME "CLUSTER"
 
@@ -67,9 +69,10 @@ static int write_mark(struct io *io)
     return rl_sync_dir(io, node.dir);
 }
 
-static void note_database(struct conn *c, void *found)
+static void note_database(void *found, uint8_t engine, const struct engine_record *u)
 {
-    *(bool *)found |= c->session.db != 0;
+    (void)engine;
+    *(bool *)found |= u->db != 0;
 }
 
 /* Returns why cluster mode cannot be enabled, or NULL. All shards must be paused. */
@@ -80,15 +83,9 @@ static const char *obstacle(void)
     if (cluster_opts.port == 0 && (config.port != 0 ? config.port : config.tls_port) > 55535)
         return "The port is too high for a cluster bus 10,000 above it: restart the node with "
                "cluster-port";
-    for (uint32_t i = 0; i < node.shards; i++) {
-        worker_each_conn(node.workers[i], note_database, &other_database);
-        for (uint32_t db = 1; db < DATABASES_MAX; db++)
-            if (db_count(node.workers[i]->shard.ks, (uint8_t)db) > 0)
-                return "A cluster has database 0 only, and others have keys (see INFO keyspace): "
-                       "move or delete them first";
-    }
-    return other_database ? "A cluster has database 0 only, and a client has selected another (see "
-                            "CLIENT LIST): close it first"
+    engines_restate(&node.workers[0]->shard, note_database, &other_database);
+    return other_database ? "A cluster has indexes, dictionaries and retention rules only in "
+                            "database 0, and another database has some: drop those first"
                           : NULL;
 }
 
@@ -133,11 +130,34 @@ static void pause_and_enable(struct worker *w)
     finish(error);
 }
 
-static void slots_taken(struct ctl_call *call, const struct ctl_result *result)
+static void level_raised(struct ctl_call *call, const struct ctl_result *result)
 {
     (void)call;
     if (result->outcome == CTL_APPLIED)
         worker_later(node.workers[0], pause_and_enable);
+    else
+        finish(result->text);
+}
+
+static void raise_level(struct worker *w)
+{
+    struct ctl *solo = cluster_solo();
+    const char *why = "the node stops";
+    under_way->call.done = level_raised;
+    if (solo != NULL && topology_level(ctl_topology(solo)) >= TOPOLOGY_LEVEL)
+        worker_later(w, pause_and_enable);
+    else if (solo != NULL && ctl_propose(solo, &under_way->call, TOPO_FEATURE_LEVEL,
+                                         &(struct topo_feature_level){TOPOLOGY_LEVEL}, &why))
+        ctl_run(solo);
+    else
+        finish(why);
+}
+
+static void slots_taken(struct ctl_call *call, const struct ctl_result *result)
+{
+    (void)call;
+    if (result->outcome == CTL_APPLIED)
+        worker_later(node.workers[0], raise_level);
     else
         finish(result->text);
 }
@@ -159,7 +179,7 @@ static void take_slots(struct worker *w, struct ctl *solo)
     }
     under_way->call.done = slots_taken;
     if (take.ranges_count == 0)
-        worker_later(w, pause_and_enable);
+        raise_level(w);
     else if (ctl_propose(solo, &under_way->call, TOPO_SLOT_ASSIGN, &take, &why))
         ctl_run(solo);
     else

@@ -1,4 +1,4 @@
-/* node/cluster/flush_cmd.c: SFLUSH and CLUSTER FLUSHSLOT, which delete the keys of some slots. Both
+/* node/cluster/flush_cmd.c: SFLUSH and CLUSTER FLUSHSLOT, which delete the keys of some slots in all databases. Both
  * run on every shard, and each shard deletes the keys of its own slots. The keys go as by UNLINK, so
  * replicas, indexes, history and change capture need to know nothing of these commands. */
 #include "node/cluster/cluster.h"
@@ -85,16 +85,16 @@ static void doom(void *ctx, struct record *r)
     d->log_bytes += name.len + DEL_RECORD_BYTES;
 }
 
-static bool flush_slot(struct exec *x, uint16_t slot)
+static bool flush_slot(struct exec *x, uint8_t db, uint16_t slot)
 {
     struct doomed d = {.x = x};
-    d.names = arena_alloc(x->scratch, db_slot_count(x->ks, 0, slot) * sizeof *d.names);
-    db_slot_each(x->ks, 0, slot, doom, &d);
+    d.names = arena_alloc(x->scratch, db_slot_count(x->ks, db, slot) * sizeof *d.names);
+    db_slot_each(x->ks, db, slot, doom, &d);
     if (!exec_reserve(x, d.log_bytes)) return false;
     exec_log_group_begin(x);
     for (size_t i = 0; i < d.count; i++) {
         struct change c;
-        exec_open_at(x, db_key(0, d.names[i]), &c);
+        exec_open_at(x, db_key(db, d.names[i]), &c);
         if (c.e.record == NULL) continue;
         exec_log(x, &c, OP_DEL, &d.names[i], 1);
         exec_delete(x, &c, NOTIFY_GENERIC, NULL);
@@ -108,12 +108,13 @@ static bool flush_slots(struct exec *x, struct choice *c)
 {
     bool ok = none_is_moving(x, c);
     keep_own_slots(c);
-    for (uint32_t slot = db_next_slot(x->ks, 0, 0); ok && slot < SLOT_COUNT;
-         slot = db_next_slot(x->ks, 0, slot + 1)) {
-        struct arena_mark mark = arena_mark(x->scratch);
-        ok = !c->slot[slot] || flush_slot(x, (uint16_t)slot);
-        arena_rewind(x->scratch, mark);
-    }
+    for (uint32_t db = 0; db < x->shard->databases; db++)
+        for (uint32_t slot = db_next_slot(x->ks, (uint8_t)db, 0); ok && slot < SLOT_COUNT;
+             slot = db_next_slot(x->ks, (uint8_t)db, slot + 1)) {
+            struct arena_mark mark = arena_mark(x->scratch);
+            ok = !c->slot[slot] || flush_slot(x, (uint8_t)db, (uint16_t)slot);
+            arena_rewind(x->scratch, mark);
+        }
     return ok;
 }
 

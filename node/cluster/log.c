@@ -254,7 +254,7 @@ static void find_claims(const struct slotmap *map, struct claim *c)
 {
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
         const struct worker *owner = node.workers[slot_shard((uint16_t)slot, node.shards)];
-        if (db_slot_count(owner->shard.ks, 0, (uint16_t)slot) == 0) continue;
+        if (cluster_slot_keys(&owner->shard, (uint16_t)slot) == 0) continue;
         if (map->group_of[slot] != SLOTMAP_NONE) continue;
         c->slots++;
         struct topo_range *last = c->ranges_count > 0 ? &c->ranges[c->ranges_count - 1] : NULL;
@@ -340,6 +340,22 @@ static bool may_serve_restored_log(const struct worker *w)
     return false;
 }
 
+/* Returns false if the feature level would hide keys of a database other than 0. */
+static bool may_serve_databases(const struct worker *w)
+{
+    for (uint32_t i = 0; w->map->level < ONE_ADDRESS_LEVEL && i < node.shards; i++)
+        for (uint32_t db = 1; db < config.databases; db++) {
+            if (db_count(node.workers[i]->shard.ks, (uint8_t)db) == 0) continue;
+            log_warning("start",
+                        "there are keys in database %u{db}, which cluster mode lacks at this "
+                        "node's feature level. Start without cluster-enabled, and send CLUSTER "
+                        "ENABLE",
+                        db);
+            return false;
+        }
+    return true;
+}
+
 bool cluster_claim_slots(struct worker *w)
 {
     if (config.cluster_enabled) cluster__begin_iteration(w);
@@ -347,7 +363,7 @@ bool cluster_claim_slots(struct worker *w)
     if (!config.cluster_enabled) return true;
     /* A node with peers claims nothing by itself, because its map may be stale. */
     bool alone = w->map->nodes_count == 1 && w->map->groups_count == 1;
-    if (alone && !claim_slots(w)) return false;
+    if (alone && !(may_serve_databases(w) && claim_slots(w))) return false;
     loop_post(control.loop, &loaded);
     return true;
 }

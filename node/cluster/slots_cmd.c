@@ -74,6 +74,7 @@ static uint32_t fingerprint(void)
 struct slot_scan {
     uint64_t at; /* The cursor for db_scan(). */
     uint16_t slot;
+    uint8_t db;
     bool alone;           /* The SLOT option was given, so the scan ends with this slot. */
     enum value_type type; /* VALUE_NONE matches any type. */
     uint64_t count;
@@ -107,26 +108,26 @@ static void scan_record(void *ctx, struct record *r)
     k->keys++;
 }
 
-static uint32_t next_with_keys(const struct worker *w, uint32_t slot)
+static uint32_t next_with_keys(const struct worker *w, uint8_t db, uint32_t slot)
 {
     do
         slot++;
     while (slot < SLOT_COUNT && (slot_shard((uint16_t)slot, node.shards) != w->index ||
-                                 db_slot_count(w->shard.ks, 0, (uint16_t)slot) == 0));
+                                 db_slot_count(w->shard.ks, db, (uint16_t)slot) == 0));
     return slot;
 }
 
 static void scan_part(const struct worker *w, const struct slot_scan *s, struct buf *out)
 {
-    struct found f = {.next = next_with_keys(w, s->slot)};
+    struct found f = {.next = next_with_keys(w, s->db, s->slot)};
     struct scan_walk k = {
         .s = s, .names = {.out = out, .proto = 2}, .now_ms = reactor_now_ms(&w->shard.reactor)};
     buf_add(out, &f, sizeof f);
     if (slot_shard(s->slot, node.shards) != w->index) return;
     uint64_t steps = s->count > UINT64_MAX / 10 ? UINT64_MAX : 10 * s->count, at = s->at;
-    bool more = db_slot_count(w->shard.ks, 0, s->slot) > 0;
+    bool more = db_slot_count(w->shard.ks, s->db, s->slot) > 0;
     while (more && steps-- > 0 && k.seen < s->count) {
-        at = db_scan(w->shard.ks, 0, at, scan_record, &k);
+        at = db_scan(w->shard.ks, s->db, at, scan_record, &k);
         /* A position of 0 means that db_scan() has reached the next slot. */
         more = (at & UINT32_MAX) != 0;
     }
@@ -251,7 +252,8 @@ static bool parse_cursor(struct bytes text, uint64_t *at_out)
 static void start_scan(struct call *c, const struct scan_options *o, uint64_t at)
 {
     struct slot_scan *s = mem_alloc(MEM_EXEC, sizeof *s + o->pattern.len);
-    *s = (struct slot_scan){.at = db_scan_from_slot(o->slot) | at,
+    *s = (struct slot_scan){.db = c->db,
+                            .at = db_scan_from_slot(o->slot) | at,
                             .slot = o->slot,
                             .alone = o->alone,
                             .type = o->type,
@@ -299,7 +301,7 @@ static void stats_part(struct worker *w, void *arg, struct buf *out)
     const struct stats_query *q = arg;
     for (uint32_t slot = q->from; slot <= q->to; slot++) {
         if (slot_shard((uint16_t)slot, node.shards) != w->index) continue;
-        uint64_t keys = db_slot_count(w->shard.ks, 0, (uint16_t)slot);
+        uint64_t keys = cluster_slot_keys(&w->shard, (uint16_t)slot);
         buf_add(out, &keys, sizeof keys);
     }
 }

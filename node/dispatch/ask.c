@@ -197,7 +197,7 @@ static void begin_part(struct worker *w, struct everywhere *ask, void *arg)
 {
     assert(worker_is_held(w));
     struct question *q = arg;
-    bool hides = q->foreign != NULL && db_count_in(w->shard.ks, 0, q->foreign) > 0;
+    bool hides = q->foreign != NULL && db_has_keys_in(w->shard.ks, q->foreign);
     q->part[w->index] =
         (struct asked_part){.question = q,
                             .ask = ask,

@@ -359,7 +359,8 @@ static void run_body(struct conn *c, struct multi *m, struct reply *reply)
     struct cross *s = &w->cross;
     const struct body *b = body_of(&m->queue);
     s->mask = m->keys;
-    if (watched_changed(s, m->watched, m->watcher) && !planted(WATCH_UNCHECKED)) {
+    bool changed = watched_changed(s, m->watched, m->watcher) || (m->watched != 0 && m->is_spoiled);
+    if (changed && !planted(WATCH_UNCHECKED)) {
         reply_null_array(reply);
     } else if (admit_all(s, b, reply)) {
         reply_array(reply, b->data_count);
@@ -634,7 +635,7 @@ static void run_exec(struct conn *c, struct multi *m, struct reply *reply)
     buf_free(&out);
 }
 
-/* In cluster mode, checks that all keys are in one slot that this node still serves. Returns
+/* In cluster mode, checks that this node still serves all keys. Returns
  * false after replying an error. */
 static bool is_served_here(const struct worker_part *by, struct conn *c, struct multi *m,
                            struct reply *reply)

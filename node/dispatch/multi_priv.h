@@ -13,6 +13,9 @@ struct multi {
     /* Masks of the shards with keys of queued commands, and with watched keys. */
     uint64_t keys, watched;
     uint32_t watched_keys; /* Number of watched keys, valid while `watched` is not 0. */
+    uint16_t watched_slot; /* The slot of the first of them. */
+    bool watches_slots;    /* Others are in other slots. */
+    bool is_spoiled;       /* They count as changed. */
     bool aborted;          /* A command was refused while queueing. */
     /* The placeholder of an EXEC with connection commands, and the index of the one that runs. */
     uint32_t place, element;

@@ -60,7 +60,8 @@ static bool watch_key(struct conn *c, struct multi *m, struct bytes key)
     bool ok = shard_watch(&owner->shard, m->watcher, c->session.db, &key, 1);
     borrow__leave(w, owner, own);
     m->watched |= shard_bit(owner->index);
-    m->watched_keys++;
+    if (m->watched_keys++ == 0) m->watched_slot = slot_of_key(key);
+    m->watches_slots |= m->watched_slot != slot_of_key(key);
     return ok;
 }
 
@@ -82,6 +83,7 @@ void watch__run(struct call *call)
     if (multi__state(c)->watched == 0) {
         multi_of(c)->watcher = ++work_of(w)->watchers * SHARDS_MAX + w->index;
         multi_of(c)->watched_keys = 0;
+        multi_of(c)->watches_slots = multi_of(c)->is_spoiled = false;
     }
     for (uint32_t i = 1; ok && i < call->argc; i++)
         ok = watch_key(c, multi_of(c), call->argv[i]);
@@ -90,6 +92,18 @@ void watch__run(struct call *call)
         reply_ok(call->reply);
     else
         reply_error(call->reply, NO_MEMORY);
+}
+
+uint16_t multi_watched_slot(const struct conn *c, bool *several_out)
+{
+    assert(multi_watched(c) > 0);
+    *several_out = multi_of(c)->watches_slots;
+    return multi_of(c)->watched_slot;
+}
+
+void multi_spoil_watch(struct conn *c)
+{
+    multi_of(c)->is_spoiled = true;
 }
 
 void watch__run_unwatch(struct call *call)

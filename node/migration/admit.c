@@ -9,6 +9,7 @@
 #include "shard/journal/record.h"
 
 #define TRY_AGAIN "TRYAGAIN Multiple keys request during rehashing of slot"
+#define NOT_LOCAL "Script attempted to access a non local key in a cluster node"
 #define NO_FLUSH "Slots of this node are being migrated: wait, or send CLUSTER CANCELSLOTMIGRATIONS"
 
 struct keys { /* The keys of a request. For EXEC, this covers all queued commands. */
@@ -17,7 +18,9 @@ struct keys { /* The keys of a request. For EXEC, this covers all queued command
     struct bytes first;
     uint32_t count, missing;
     uint16_t slot;
-    bool several, cross_slot;
+    bool several, cross_slot, apart; /* `apart`: the keys belong to several groups. */
+    bool marked, frozen;             /* Some key's slot moves key by key, or is frozen. */
+    bool other_database;      /* The request may use another database than the selected one. */
     bool flushes, undeclared; /* `undeclared`: the request may touch keys that it does not name. */
 };
 
@@ -29,23 +32,37 @@ static void add_key(struct keys *k, struct bytes name)
         k->first = name;
         k->slot = slot;
     }
+    enum slot_state state = migration__of(k->worker)->state[slot];
+    k->marked |= state == SLOT_MIGRATING || state == SLOT_IMPORTING;
+    k->frozen |= state == SLOT_FROZEN;
     k->cross_slot |= slot != k->slot;
+    k->apart |= k->worker->map->group_of[slot] != k->worker->map->group_of[k->slot];
     k->several |= !bytes_equal(name, k->first);
     if (k->names == NULL) return;
     buf_add(k->names, length, (size_t)(varint_put(length, name.len) - length));
     buf_add_bytes(k->names, name);
 }
 
+static bool names_other_database(const struct request *rq, uint8_t selected)
+{
+    uint32_t traits = rq->spec->traits, at = traits & TRAIT_SELECTS_DB ? 1 : 0;
+    int64_t db;
+    if (traits & TRAIT_DB_ARGUMENT) at = 2;
+    for (uint32_t i = 3; (traits & TRAIT_DB_OPTION) && i + 1 < rq->argc; i++)
+        if (bytes_is(rq->argv[i], "db")) at = i + 1;
+    return at != 0 && num_parse_i64(rq->argv[at], &db) && db != selected;
+}
+
 static void add_keys(struct conn *c, const struct request *rq, void *ctx)
 {
     struct keys *k = ctx;
     const struct cmd_spec *spec = rq->spec;
-    (void)c;
     if ((spec->flags & CMD_PUBSUB) || (spec->key_flags & KEY_NOT_KEY)) return;
-    k->undeclared |= spec->spread == SPREAD_SCRIPT;
+    k->undeclared |= spec->spread == SPREAD_SCRIPT ||
+                     (spec->any_key != NULL && spec->any_key(rq->argv, rq->argc));
+    k->other_database |= names_other_database(rq, c != NULL ? c->session.db : rq->key.db);
     if (spec->keys.first == 0 && spec->key_specs_count == 0) {
-        k->flushes |=
-            (spec->flags & CMD_WRITE) && (spec->acl & ACL_KEYSPACE) && spec->opcode != OP_SWAPDB;
+        k->flushes |= (spec->flags & CMD_WRITE) && (spec->acl & ACL_KEYSPACE);
         k->undeclared |= (spec->flags & CMD_WRITE) != 0;
         return;
     }
@@ -78,7 +95,8 @@ static bool look_up(struct conn *c, const struct request *rq, struct keys *k)
     k->names = NULL;
     bool known = shard == w->index || borrow__take(w, shard);
     if (known)
-        k->missing = migration__count_missing(&node.workers[shard]->shard, buf_bytes(&names));
+        k->missing =
+            migration__count_missing(&node.workers[shard]->shard, c->session.db, buf_bytes(&names));
     else
         known = migration__ask_missing(c, buf_bytes(&names), &k->missing);
     assert(!known || k->missing <= k->count);
@@ -179,14 +197,17 @@ enum migration_verdict migration_admit(struct conn *c, const struct request *rq)
     if (k.undeclared && s->freezes) return hold(c, rq);
     if (k.count == 0 && counts_keys(rq) && !migration__ready(s->map->version)) return hold(c, rq);
     if (k.count == 0 && scans_frozen_slot(s, rq)) return hold(c, rq);
-    if (k.count == 0 || k.cross_slot) return MIGRATION_ROUTE;
+    if (k.count == 0 || (k.cross_slot && !cluster_crosses_slots(s->map))) return MIGRATION_ROUTE;
+    if (k.frozen) return hold(c, rq);
+    /* Only within one slot and database can this node tell whether it has all the keys. */
+    if (k.marked && (k.cross_slot || k.other_database) && !k.apart) return refuse(c, rq, TRY_AGAIN);
+    if (k.cross_slot) return MIGRATION_ROUTE;
     switch ((enum slot_state)s->state[k.slot]) {
     case SLOT_MIGRATING:
         return admit_migrating(c, rq, &k);
     case SLOT_IMPORTING:
         return admit_importing(c, rq, &k);
     case SLOT_FROZEN:
-        return hold(c, rq);
     case SLOT_STABLE:
     case SLOT_STAGED:
         break;
@@ -201,7 +222,8 @@ const char *migration_refuses_script(struct worker *w, const struct request *rq)
     struct keys k = {.worker = w};
     add_keys(NULL, rq, &k);
     if (k.flushes && (s->exports || s->imports)) return NO_FLUSH;
-    if (k.count == 0 || k.cross_slot || s->state[k.slot] != SLOT_MIGRATING) return NULL;
+    if (k.marked && (k.cross_slot || k.other_database)) return NOT_LOCAL;
+    if (k.count == 0 || s->state[k.slot] != SLOT_MIGRATING) return NULL;
     /* The script was already in flight when the slot was marked, and no key leaves before it has
      * run. */
     if (w->running == NULL && !migration__drained(s->map->version) &&
@@ -211,10 +233,11 @@ const char *migration_refuses_script(struct worker *w, const struct request *rq)
     struct buf names = {.tag = MEM_CONN};
     k.names = &names;
     add_keys(NULL, rq, &k);
-    bool here = worker_is_held(node.workers[shard]) &&
-                migration__count_missing(&node.workers[shard]->shard, buf_bytes(&names)) == 0;
+    bool here =
+        worker_is_held(node.workers[shard]) &&
+        migration__count_missing(&node.workers[shard]->shard, rq->key.db, buf_bytes(&names)) == 0;
     buf_free(&names);
-    return here ? NULL : "Script attempted to access a non local key in a cluster node";
+    return here ? NULL : NOT_LOCAL;
 }
 
 /* ---- Redirecting blocked clients and subscribers after a slot has changed owner. */
@@ -281,17 +304,32 @@ static void unsubscribe(struct conn *c, struct departure *d)
     buf_free(&d->channels);
 }
 
+/* Returns true if a key of the request in which a client is blocked is no longer served here. */
+static bool has_lost_key(const struct departure *d, struct bytes names)
+{
+    for (struct bytes name; journal_record_arg(&names, &name);)
+        if (has_left(d, slot_of_key(name)) || import_was_abandoned(d, slot_of_key(name)))
+            return true;
+    return false;
+}
+
+static void release_blocked(struct conn *c, const struct departure *d)
+{
+    struct buf names = {.tag = MEM_CONN}, wire = {.tag = MEM_REPLY};
+    struct keys k = keys_of(c, block_request(c), &names);
+    if (has_lost_key(d, buf_bytes(&names)) && !cluster_proxy.takes_blocked(c)) {
+        route_reply(k.apart ? ROUTE_CROSSSLOT : ROUTE_MOVED, c->worker->map, k.slot,
+                    cluster_client_of(c), &(struct reply){.out = &wire, .proto = c->session.proto});
+        (void)block_let_go(c, buf_bytes(&wire));
+    }
+    buf_free(&names);
+    buf_free(&wire);
+}
+
 void migration__redirect(struct conn *c, const struct migration_worker *before)
 {
     assert(worker_is_self(c->worker) && before->map != c->worker->map);
     struct departure d = {.before = before, .worker = c->worker, .channels.tag = MEM_REPLY};
     if (channel_count(c, CHANNEL_SHARD) > 0) unsubscribe(c, &d);
-    if (!block_waits(c)) return;
-    struct keys k = keys_of(c, block_request(c), NULL);
-    if (k.count == 0 || !(has_left(&d, k.slot) || import_was_abandoned(&d, k.slot))) return;
-    struct buf wire = {.tag = MEM_REPLY};
-    route_reply(ROUTE_MOVED, c->worker->map, k.slot, cluster_client_of(c),
-                &(struct reply){.out = &wire, .proto = c->session.proto});
-    (void)block_let_go(c, buf_bytes(&wire));
-    buf_free(&wire);
+    if (block_waits(c)) release_blocked(c, &d);
 }

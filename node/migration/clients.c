@@ -22,6 +22,7 @@ struct migration_client {
     /* Key names for the slot's worker to look up. That worker empties the buffer when it
      * answers. */
     struct buf names;
+    uint8_t db;
     uint32_t missing;
 };
 
@@ -131,12 +132,12 @@ bool migration__take_turn(struct conn *c, uint16_t slot, bool is_migrate)
 
 /* ---- looking up keys on another shard */
 
-uint32_t migration__count_missing(struct shard *s, struct bytes names)
+uint32_t migration__count_missing(struct shard *s, uint8_t db, struct bytes names)
 {
     assert(worker_is_held(node.workers[s->index]));
     uint32_t missing = 0;
     for (struct bytes name; journal_record_arg(&names, &name);) {
-        struct db_key key = db_key(0, name);
+        struct db_key key = db_key(db, name);
         const struct record *r = db_peek(s->ks, &key);
         missing += r == NULL || record_expired(r, reactor_now_ms(&s->reactor));
     }
@@ -151,6 +152,7 @@ bool migration__ask_missing(struct conn *c, struct bytes names, uint32_t *missin
     if (sc->missing_for == c->commands) return true;
     (void)pthread_mutex_lock(&queue_lock);
     assert(sc->names.len == 0);
+    sc->db = c->session.db;
     sc->names.tag = MEM_CONN;
     buf_add_bytes(&sc->names, names);
     (void)pthread_mutex_unlock(&queue_lock);
@@ -168,7 +170,7 @@ void migration__answer_missing(struct worker *w)
     (void)pthread_mutex_lock(&queue_lock);
     for (struct migration_client *sc = queue; sc != NULL; sc = sc->behind) {
         if (sc->names.len == 0 || slot_shard(sc->slot, node.shards) != w->index) continue;
-        sc->missing = migration__count_missing(&w->shard, buf_bytes(&sc->names));
+        sc->missing = migration__count_missing(&w->shard, sc->db, buf_bytes(&sc->names));
         sc->names.len = 0;
         any = true;
     }

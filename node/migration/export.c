@@ -34,7 +34,7 @@ static void enqueue(struct export_lane *lane, struct export_queue *q,
                     const struct journal_head *head, const struct bytes *args, uint32_t argc)
 {
     const struct journal_head plain = {
-        .opcode = head->opcode, .slot = head->slot, .engine = head->engine};
+        .opcode = head->opcode, .slot = head->slot, .db = head->db, .engine = head->engine};
     if (slot_export.interrupted) return;
     (void)pthread_mutex_lock(&lane->lock);
     assert(q->sent + q->unsent == q->records.end);
@@ -65,7 +65,8 @@ static void on_saved(struct shard_tap *t, const struct journal_head *head, bool 
 
 static void on_restated(void *tap, uint8_t engine, const struct engine_record *u)
 {
-    const struct journal_head head = {.opcode = u->kind, .slot = u->slot, .engine = engine};
+    const struct journal_head head = {
+        .opcode = u->kind, .slot = u->slot, .db = u->db, .engine = engine};
     on_saved(tap, &head, false, u->args, u->argc);
 }
 

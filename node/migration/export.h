@@ -52,7 +52,7 @@ void *export__drive(void *unused);
 
 static inline bool effect_is_of_key(uint32_t op)
 {
-    return op != OP_TX && op != OP_SOME && (op < OP_MOVE || op > OP_SWAPDB) &&
+    return op != OP_TX && op != OP_SOME && (op < OP_FLUSHDB || op > OP_SWAPDB) &&
            (op < OP_FUNCTION_LOAD || op > OP_FUNCTION_FLUSH);
 }
 

@@ -17,7 +17,7 @@ static void set_hiding(struct worker *w)
 {
     assert(worker_is_self(w));
     struct migration_worker *s = migration__of(w);
-    s->hides = s->imports || db_count_in(w->shard.ks, 0, s->hidden) > 0;
+    s->hides = s->imports || db_has_keys_in(w->shard.ks, s->hidden);
     db_hide_slots(w->shard.ks, s->hides ? s->hidden : NULL);
 }
 

@@ -41,14 +41,15 @@ static bool is_well_formed(const struct shard *s, const struct journal_record *u
 
 /* Validates and applies one effect. `args` is an array of struct bytes. The caller has called
  * shard_tx_begin(). */
-static enum rc apply(struct shard *s, uint32_t opcode, uint16_t slot, const struct buf *args,
-                     struct buf *why)
+static enum rc apply(struct shard *s, uint32_t opcode, uint8_t db, uint16_t slot,
+                     const struct buf *args, struct buf *why)
 {
     assert(slot < SLOT_COUNT && slot_shard(slot, s->count) == s->index);
     const struct journal_record u = {.args = (const void *)args->data,
                                      .argc = (uint32_t)(args->len / sizeof(struct bytes)),
                                      .opcode = opcode,
                                      .slot = slot,
+                                     .db = db,
                                      .log = (uint16_t)s->index,
                                      .logs = (uint16_t)s->count};
     bool marks = cdc_marks_moves();
@@ -70,7 +71,7 @@ static bool is_well_formed_entry(const struct shard *s, struct bytes encoded)
     for (uint32_t at = 0; entry_next_arg(e, &at, &arg);)
         effect.argc++;
     entry_free(e);
-    return effect_is_of_key(effect.opcode) && has_arguments(s, &effect);
+    return effect_is_of_key(effect.opcode) && effect.opcode != OP_MOVE && has_arguments(s, &effect);
 }
 
 bool migration_is_well_formed(const struct shard *s, const struct journal_record *u)
@@ -85,6 +86,7 @@ static enum rc apply_history(struct shard *s, const struct journal_record_raw *r
     assert(raw->engine == ENGINE_ID(temporal));
     const struct engine_record u = {.kind = raw->opcode,
                                     .slot = raw->slot,
+                                    .db = raw->db,
                                     .args = (const void *)args->data,
                                     .argc = (uint32_t)(args->len / sizeof(struct bytes))};
     if (u.kind == TEMPORAL_ENTRY && (u.argc != 2 || !is_well_formed_entry(s, u.args[1])))
@@ -117,8 +119,9 @@ struct delivery {
 static bool is_expected(const struct journal_record_raw *u, const uint8_t *states)
 {
     bool staged = u->slot < SLOT_COUNT && states[u->slot] >= SLOT_STAGED;
-    if (u->flags == 0) return staged && effect_is_of_key(u->opcode);
-    return u->flags == RECORD_ENGINE && u->engine == ENGINE_ID(temporal) &&
+    uint32_t flags = u->flags & ~(uint32_t)RECORD_DB;
+    if (flags == 0) return staged && effect_is_of_key(u->opcode);
+    return flags == RECORD_ENGINE && u->engine == ENGINE_ID(temporal) &&
            (staged || u->slot == JOURNAL_SLOT_ALL);
 }
 
@@ -141,11 +144,14 @@ enum rc migration__apply_records(struct shard *s, const uint8_t *states, struct 
         args.len = 0;
         for (struct bytes arg; journal_record_arg(&u.args, &arg);)
             buf_add(&args, &arg, sizeof arg);
-        if (u.args.len > 0)
+        if (u.db >= s->databases)
+            buf_addf(why, "The slots have keys in database %u: raise `databases` on the target",
+                     u.db);
+        if (u.args.len > 0 || u.db >= s->databases)
             rc = RC_CORRUPT;
         else
-            rc =
-                u.flags != 0 ? apply_history(s, &u, &args) : apply(s, u.opcode, u.slot, &args, why);
+            rc = u.engine != 0 ? apply_history(s, &u, &args)
+                               : apply(s, u.opcode, u.db, u.slot, &args, why);
     }
     shard_tx_end(s);
     buf_free(&args);
@@ -280,17 +286,20 @@ void migration__purge(struct worker *w)
         history_left = temporal_purge_step(s, sw->stale);
     while (!history_left && sw->purge_slot < SLOT_COUNT) {
         uint16_t slot = (uint16_t)sw->purge_slot;
-        if (!sw->stale[slot] || db_slot_count(s->ks, 0, slot) == 0) {
+        if (!sw->stale[slot] || cluster_slot_keys(s, slot) == 0) {
             sw->stale[sw->purge_slot++] = false;
             continue;
         }
         assert(sw->map->group_of[slot] != sw->group && sw->map->group_of[slot] != SLOTMAP_NONE);
+        uint8_t db = 0;
+        while (db_slot_count(s->ks, db, slot) == 0)
+            db++;
         names.len = 0;
         /* Imported keys may be among those purged, so their bytes must not delay a checkpoint. */
         checkpoint_imported_bytes = 0;
         if (db_scan_slot(sw->purge_cursor) != slot) sw->purge_cursor = db_scan_from_slot(slot);
-        sw->purge_cursor = db_scan(s->ks, 0, sw->purge_cursor, add_name, &names);
-        if (names.len > 0 && apply(s, OP_DEL, slot, &names, &why) != RC_OK) break;
+        sw->purge_cursor = db_scan(s->ks, db, sw->purge_cursor, add_name, &names);
+        if (names.len > 0 && apply(s, OP_DEL, db, slot, &names, &why) != RC_OK) break;
         if (clock_mono_ns(s->reactor.clock) > until_ns) break;
     }
     shard_tx_end(s);

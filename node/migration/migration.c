@@ -1,6 +1,7 @@
 /* node/migration/migration.c: connects slot migration to the workers' event loops. Each worker
  * derives the slot states from its map, and publishes the map's version once all requests
  * admitted under older maps have run. */
+#include "node/dispatch/dispatch.h"
 #include "node/migration/migration_priv.h"
 
 #include "engines/temporal/temporal.h"
@@ -138,6 +139,37 @@ static void leave_old_map(struct conn *c, void *before)
     migration__begin_drain(c);
 }
 
+/* The slots whose keys another node may now change, unseen by those who watch them here. */
+struct losses {
+    bool any;
+    uint64_t slots[SLOT_COUNT / 64];
+};
+
+static void spoil_watch(struct conn *c, void *losses)
+{
+    const struct losses *l = losses;
+    bool several;
+    if (multi_watched(c) == 0) return;
+    uint16_t slot = multi_watched_slot(c, &several);
+    if (several || (l->slots[slot / 64] >> slot % 64 & 1)) multi_spoil_watch(c);
+}
+
+static void spoil_watches(struct worker *w, const struct slotmap *before)
+{
+    const struct migration_worker *s = migration__of(w);
+    uint16_t me = slotmap_node_find(before, s->map->nodes[w->map_me].info.id);
+    struct losses l = {.any = false};
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
+        const struct slotmap_group *was = slotmap_owner(before, (uint16_t)slot);
+        bool stays = s->primary && s->map->group_of[slot] == s->group;
+        bool is_lost =
+            s->state[slot] == SLOT_FROZEN || (was != NULL && was->primary == me && !stays);
+        l.slots[slot / 64] |= (uint64_t)is_lost << slot % 64;
+        l.any |= is_lost;
+    }
+    if (l.any) worker_each_conn(w, spoil_watch, &l);
+}
+
 static void iteration_begin(struct worker *w)
 {
     struct migration_worker *s = migration__of(w);
@@ -150,13 +182,15 @@ static void iteration_begin(struct worker *w)
         s->drained = 0;
         s->purged = 0;
     }
-    slotmap_release(s->map);
+    struct slotmap *before = s->map;
     s->map = slotmap_hold(w->map);
     s->group = s->map->nodes[w->map_me].group;
     s->primary = s->group != SLOTMAP_NONE && s->map->groups[s->group].primary == w->map_me;
     memset(s->state, SLOT_STABLE, sizeof s->state);
     read_migrations(s);
     migration_moving[w->index] = read_marks(s) || s->exports || s->imports;
+    if (before != NULL) spoil_watches(w, before);
+    slotmap_release(before);
     migration__hide_staged(w);
     migration__find_stale(w);
     tell_history(w);

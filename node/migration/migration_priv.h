@@ -82,7 +82,7 @@ MUST_CHECK bool migration__take_turn(struct conn *c, uint16_t slot, bool is_migr
  * `c` must hold the turn. Returns false if `c` must wait for the answer and then call again. */
 MUST_CHECK bool migration__ask_missing(struct conn *c, struct bytes names, uint32_t *missing_out);
 void migration__answer_missing(struct worker *w);
-uint32_t migration__count_missing(struct shard *s, struct bytes names);
+uint32_t migration__count_missing(struct shard *s, uint8_t db, struct bytes names);
 /* Returns true if a client holds or awaits the slot's turn. Any thread may call it. */
 bool migration__is_in_turn(uint16_t slot);
 void migration__begin_drain(struct conn *c);

@@ -215,7 +215,7 @@ static bool load_data(struct io *io, const sigset_t *signals, bool *failed_out)
              all = journal_set_bytes(node.journal_set);
     if (all > 0) load_tell(all);
     checkpoint_found(base, all - base);
-    *failed_out = !cluster_data_fits() || !begin_generation();
+    *failed_out = !begin_generation();
     if (!*failed_out && node.shards > 1) node.track = journal_track_new(node.shards);
     return !*failed_out;
 }

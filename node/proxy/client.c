@@ -26,7 +26,7 @@ struct proxy_client *proxy__client(struct conn *c)
     if (proxy__of(c) != NULL) return proxy__of(c);
     struct proxy_client *p = mem_alloc(MEM_CONN, sizeof *p);
     *p = (struct proxy_client){
-        .worker = c->worker, .conn = c, .retry.fire = on_retry, .watch.slot = NO_SLOT};
+        .worker = c->worker, .conn = c, .retry.fire = on_retry, .watch.keys = NOWHERE};
     c->part[CONN_PART(proxy)] = p;
     return p;
 }
@@ -79,6 +79,7 @@ static void cron(struct worker *w, int64_t now_ms)
 static bool init(void)
 {
     peer__init();
+    cluster_proxy = (struct cluster_proxy){route__takes_request, route__takes_blocked};
     engine_set_ask(proxy_ask);
     ask_reaches_other_nodes = proxy_searches_other_nodes;
     return true;
@@ -96,7 +97,8 @@ static void close_part(struct worker *w)
     dial__listen(w, false);
     go_on(w);
     if (pw->fragment_of_slot != NULL)
-        mem_free(MEM_CLUSTER, pw->fragment_of_slot, SLOT_COUNT * sizeof *pw->fragment_of_slot);
+        mem_free(MEM_CLUSTER, pw->fragment_of_slot,
+                 SPLIT_TABLE_SIZE * sizeof *pw->fragment_of_slot);
 }
 
 static void describe(const struct conn *c, struct conn_traits *t)

@@ -19,16 +19,23 @@ bool *proxy_foreign_slots(const struct worker *w)
     return foreign;
 }
 
-static void count_own(struct worker *w, void *foreign, struct buf *out)
+struct census {
+    bool *foreign;
+    uint8_t db;
+};
+
+static void count_own(struct worker *w, void *census, struct buf *out)
 {
-    uint64_t keys = db_count(w->shard.ks, 0) - db_count_in(w->shard.ks, 0, foreign);
+    const struct census *s = census;
+    uint64_t keys = db_count(w->shard.ks, s->db) - db_count_in(w->shard.ks, s->db, s->foreign);
     buf_add(out, &keys, sizeof keys);
 }
 
-static void reply_count(struct call *c, void *foreign, const struct bytes *parts, uint32_t count)
+static void reply_count(struct call *c, void *census, const struct bytes *parts, uint32_t count)
 {
     int64_t sum = 0, keys;
-    mem_free(MEM_REPLY, foreign, SLOT_COUNT);
+    mem_free(MEM_REPLY, ((struct census *)census)->foreign, SLOT_COUNT);
+    mem_free(MEM_REPLY, census, sizeof(struct census));
     for (uint32_t i = 0; i < count; i++) {
         memcpy(&keys, parts[i].data, sizeof keys);
         sum += keys;
@@ -38,5 +45,7 @@ static void reply_count(struct call *c, void *foreign, const struct bytes *parts
 
 void foreign__run_dbsize(struct call *c)
 {
-    worker_everywhere(c, count_own, reply_count, proxy_foreign_slots(call_conn(c)->worker));
+    struct census *s = mem_alloc(MEM_REPLY, sizeof *s);
+    *s = (struct census){proxy_foreign_slots(call_conn(c)->worker), c->db};
+    worker_everywhere(c, count_own, reply_count, s);
 }

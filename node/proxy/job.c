@@ -41,7 +41,6 @@ void job__free(struct proxy_job *j)
 
 struct fragment *job__add(struct proxy_job *j, uint16_t slot)
 {
-    assert(j->done == 0);
     if (j->count == j->capacity) {
         j->capacity = 2 * j->count + 1;
         j->fragments = mem_resize(MEM_REPLY, j->fragments, j->count * sizeof *j->fragments,
@@ -51,6 +50,13 @@ struct fragment *job__add(struct proxy_job *j, uint16_t slot)
     *f =
         (struct fragment){.job = j, .slot = slot, .request.tag = MEM_REPLY, .reply.tag = MEM_REPLY};
     j->client->unsent++;
+    return f;
+}
+
+struct fragment *job__add_for(struct proxy_job *j, struct whereabouts keys)
+{
+    struct fragment *f = job__add(j, keys.slot);
+    f->several = keys.several;
     return f;
 }
 
@@ -170,6 +176,7 @@ static bool is_redirect(const struct fragment *f, const char *kind)
 {
     char start[24];
     (void)snprintf(start, sizeof start, "-%s %u ", kind, f->slot);
+    if (f->several) start[strlen(kind) + 2] = 0;
     return proxy__begins(buf_bytes(&f->reply), start);
 }
 
@@ -178,6 +185,7 @@ static bool is_redirect(const struct fragment *f, const char *kind)
 static bool has_not_run(const struct fragment *f)
 {
     struct bytes reply = buf_bytes(&f->reply);
+    if (f->several && f->job->split != NULL && proxy__begins(reply, "-CROSSSLOT")) return true;
     return reply.data[0] == '-' && (is_redirect(f, "MOVED") || is_redirect(f, "ASK") ||
                                     proxy__begins(reply, "-" RESEND_ERROR) ||
                                     proxy__begins(reply, "-TRYAGAIN Multiple keys request"));
@@ -248,6 +256,7 @@ static void send_fragment(struct fragment *f)
 static void send_job(struct proxy_job *j)
 {
     take_newest_map(j);
+    if (j->split != NULL) split__again(j);
     for (uint32_t i = 0; i < j->count; i++)
         if (j->fragments[i].state == FRAGMENT_UNSENT) send_fragment(&j->fragments[i]);
     proxy__wake(j->client);

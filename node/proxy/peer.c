@@ -4,7 +4,8 @@
  * order. It has these extra commands:
  *
  *   @SESSION proto access durability layout user rules [workspace prefix]
- *                   sets how the following requests run; no reply
+ *                   sets how the following requests run; no reply. The bits of `access` from 8 on
+ *                   are the database.
  *   @RESUME         lifts the fence; no reply
  *   @UNWATCH        UNWATCH without an ACL check; no reply
  *   @ASKING         ASKING without an ACL check
@@ -83,7 +84,7 @@ void peer__write_session(const struct proxy_job *j, struct buf *out)
     reply_array(&r, 7 + workspace_is_bound(c));
     reply_bulk_text(&r, "@SESSION");
     reply_bulk_i64(&r, c->session.proto);
-    reply_bulk_i64(&r, c->session.access & ACCESS_NO_TOUCH);
+    reply_bulk_i64(&r, (c->session.access & ACCESS_NO_TOUCH) | c->session.db << 8);
     reply_bulk_i64(&r, fc != NULL ? fc->durability : 0);
     reply_bulk_i64(&r, j->flags & JOB_SAME_LAYOUT ? (int64_t)peer__layout(j->map) : 0);
     reply_bulk_text(&r, as_user ? acl_user_name(c->session.user) : "");
@@ -114,6 +115,7 @@ static void run_session(struct call *call)
     c->session.proto = number_at(call, 1) == 3 ? 3 : 2;
     c->session.access =
         (uint8_t)((number_at(call, 2) & ACCESS_NO_TOUCH) | (c->session.access & ACCESS_SCOPED));
+    c->session.db = (uint8_t)(number_at(call, 2) >> 8);
     c->session.user = ACL_PEER;
     if (durability <= TOPO_SYNC_FSYNC) flow__client(c)->durability = (enum topo_mode)durability;
     p->peer.layout = number_at(call, 4);
@@ -139,6 +141,10 @@ bool peer__admits(struct conn *c, const struct request *rq)
         dispatch_refuse(c, rq, RESEND_ERROR);
     else if (node_loading())
         dispatch_refuse(c, rq, "LOADING Redis is loading the dataset in memory");
+    else if (c->session.db >= config.databases)
+        dispatch_refuse(c, rq,
+                        "ERR This command runs on another node, which lacks the selected database. "
+                        "Set `databases` alike on all nodes");
     else if (p->peer.denied)
         dispatch_refuse(c, rq,
                         "NOPERM This command runs on another node, where your user is missing or "

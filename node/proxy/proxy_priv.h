@@ -17,12 +17,20 @@ enum proxy_verdict {
 };
 
 #define NO_SLOT 0xffffu
-#define MANY_SLOTS 0xfffeu
 #define CROSS_SLOT_ERROR "CROSSSLOT Keys in request don't hash to the same slot"
 #define NOT_IN_MULTI                                                                               \
     "ERR This command involves all primaries and cannot be part of a transaction. Send it "        \
     "outside of MULTI"
 #define RESEND_ERROR "RESEND not run" /* Only nodes see this error; it means "safe to retry". */
+
+/* Where the keys of a request or transaction are. It begins as NOWHERE. */
+struct whereabouts {
+    uint16_t slot; /* The slot of the first key, or NO_SLOT. */
+    bool several;  /* Other keys are in other slots. */
+    bool apart;    /* No one node may serve them all. */
+    bool marked;   /* CLUSTER SETSLOT has marked one of the slots to move key by key. */
+};
+#define NOWHERE ((struct whereabouts){.slot = NO_SLOT})
 
 /* A fragment holds the commands that one node is sent for a job. Its reply is the first error
  * among their replies, or else the last reply. */
@@ -31,10 +39,11 @@ struct fragment {
     struct fragment *next_sent; /* The next fragment in flight on the same upstream. */
     enum { FRAGMENT_UNSENT, FRAGMENT_SENT, FRAGMENT_DONE } state;
     uint16_t slot; /* The fragment goes to this slot's primary, or to `node` if it is NO_SLOT. */
+    bool several;  /* It also has keys of other slots of that group. */
     struct topo_id node; /* The node that the fragment was last sent to. */
     bool asking;         /* Send the fragment with ASKING to the node that imports the slot. */
     uint32_t commands, replies_due;
-    uint32_t keys; /* Number of keys in this fragment of a split command. */
+    uint32_t keys; /* While a command is split: the keys that are still to be written. */
     struct buf request, reply;
     size_t merged; /* Bytes of the reply that the merge has consumed. */
 };
@@ -56,6 +65,7 @@ enum job_flag {
     JOB_OWN_NODE = 1 << 8, /* Also runs on this node, even if it is a replica. */
     /* The peer must run the job as the client's user, even an unrestricted one. */
     JOB_AS_USER = 1 << 9,
+    JOB_SELECTS = 1 << 10, /* An EXEC that changes the selected database to `db`. */
 };
 
 /* One forwarded request of a client. */
@@ -68,6 +78,8 @@ struct proxy_job {
     uint32_t count, capacity, done;
     /* For a split command: each key's fragment index, and the number of keys. */
     uint32_t *fragment_of, keys;
+    const struct cmd_spec *split; /* The split command, or NULL. */
+    uint8_t db;
     uint64_t cursor_tag; /* For SCAN: the layout tag at the time the job was created. */
     job_merge *merge;
     /* A reply did not have the shape that its command promises. The client gets MALFORMED_ERROR
@@ -115,9 +127,9 @@ struct proxy_client {
     struct timer retry;
     uint32_t waited_ms; /* Time spent on retries and dials since the last reply. */
     struct {
-        uint16_t slot; /* NO_SLOT if nothing is watched. */
-        uint64_t tag;  /* Tag of the upstream that holds the WATCH, or 0. */
-        bool asking;   /* The WATCH is on the node that imports the slot. */
+        struct whereabouts keys; /* NOWHERE if nothing is watched on an upstream. */
+        uint64_t tag;            /* Tag of the upstream that holds the WATCH, or 0. */
+        bool asking;             /* The WATCH is on the node that imports the slot. */
     } watch;
     struct { /* Used when this connection is the far end of another node's upstream. */
         bool fenced, denied;
@@ -128,7 +140,8 @@ struct proxy_client {
 struct proxy_worker {
     struct proxy_client *ready;
     uint32_t dials;
-    /* Scratch table for splitting a command: each slot's fragment index + 1, or 0. */
+    /* Scratch table for splitting a command: the fragment index + 1, or 0, of each slot and then
+     * of each group. */
     uint16_t *fragment_of_slot;
 };
 
@@ -142,6 +155,8 @@ static inline bool proxy__begins(struct bytes text, const char *start)
     return text.len >= strlen(start) && memcmp(text.data, start, strlen(start)) == 0;
 }
 
+#define SPLIT_TABLE_SIZE (SLOT_COUNT + TOPOLOGY_NODES_MAX)
+
 /* ---- The proxy state of a connection (client.c). */
 /* Returns the connection's proxy state, creating it on first use. */
 struct proxy_client *proxy__client(struct conn *c);
@@ -151,6 +166,8 @@ void proxy__wake(void *client); /* Schedules the client for the next event-loop 
 struct proxy_job *job__new(struct conn *c, uint32_t flags, job_merge *merge);
 /* Adds a fragment. This invalidates pointers to the job's other fragments. */
 struct fragment *job__add(struct proxy_job *j, uint16_t slot);
+/* Adds a fragment for the primary that has those keys. */
+struct fragment *job__add_for(struct proxy_job *j, struct whereabouts keys);
 void job__add_primaries(struct proxy_job *j, const struct bytes *argv, uint32_t argc);
 void job__submit(struct proxy_job *j);
 void job__free(struct proxy_job *j);
@@ -192,13 +209,26 @@ bool peer__admits(struct conn *c, const struct request *rq);
 uint64_t peer__layout(const struct slotmap *m);
 
 /* ---- Deciding whether a request runs here or is forwarded (route.c). */
-/* Returns the slot of the request's keys, NO_SLOT or MANY_SLOTS. */
-uint16_t route__slot(struct worker *w, const struct request *rq);
+void route__add_slot(const struct slotmap *m, struct whereabouts *keys, uint16_t slot);
+void route__add_keys(struct worker *w, struct whereabouts *keys, const struct request *rq);
+/* Returns the place of a request that names no key but needs the data: this node's group, or if
+ * that has no slots another. */
+struct whereabouts route__home(const struct worker *w);
 /* Returns true if CLUSTER SETSLOT has marked the slot to move key by key. */
 bool route__is_migrating(const struct slotmap *m, uint16_t slot);
-bool route__is_local(const struct worker *w, uint16_t slot);
-/* Returns true if another group owns slots or may hold keys of a marked slot. */
-bool route__has_other_groups(const struct worker *w);
+/* Returns true if this node serves those keys to c: as their primary, or after READONLY as a
+ * replica, unless the request writes. */
+bool route__is_local(const struct conn *c, struct whereabouts keys, bool writes);
+bool route__is_one_group(const struct slotmap *m); /* True if one group has all keys. */
+bool route__is_primary(const struct worker *w);
+/* Returns true if c uses the one address, so that its requests may be forwarded. */
+bool route__is_proxied(const struct conn *c, const struct request *rq);
+bool route__covers_all_keys(
+    const struct cmd_spec *spec); /* True for KEYS, FLUSHALL and the like. */
+bool route__writes(const struct request *rq);
+/* These implement struct cluster_proxy. */
+bool route__takes_request(struct conn *c, const struct request *rq);
+bool route__takes_blocked(struct conn *c);
 /* Returns false if the request must wait for earlier requests or for the end of a pause, or if
  * it was refused. */
 bool route__may_start(struct conn *c, const struct request *rq, bool overlaps);
@@ -212,7 +242,8 @@ enum proxy_verdict scope__to_node(struct conn *c, const struct request *rq);
 
 /* ---- Forwarding WATCH and EXEC (transaction.c). */
 enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq);
-enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq);
+/* Unless `may_stay`, a transaction with keys is forwarded even if a replica could serve it. */
+enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, bool may_stay);
 void transaction__unwatch(struct conn *c);
 
 /* ---- SCAN over all primaries (scan.c). */
@@ -222,14 +253,16 @@ uint64_t cluster_scan__next(const struct proxy_job *j, uint64_t node_cursor);
 /* ---- Leaving out keys that this node holds but does not own (foreign.c). */
 void foreign__run_dbsize(struct call *c);
 
-/* ---- Splitting a multi-key command by slot (split.c). */
+/* ---- Splitting a multi-key command (split.c). */
 /* Assigns element k of the reply to the fragment for `slot`, creating it if necessary, and
  * returns that fragment. */
 struct fragment *split__distribute(struct proxy_job *j, uint32_t k, uint16_t slot);
 /* Resets the scratch table. Call it after the last split__distribute(). */
 void split__distributed(struct proxy_job *j);
 bool split__is_possible(const struct request *rq);
-void split__by_slot(struct conn *c, const struct request *rq);
+void split__start(struct conn *c, const struct request *rq);
+/* Splits the fragments by slot that a node has refused. No fragment may be in flight. */
+void split__again(struct proxy_job *j);
 
 /* ---- Parsing and merging the replies of other nodes (replies.c). */
 #define MALFORMED_ERROR                                                                            \
@@ -242,7 +275,7 @@ struct bytes fragment__next_string(struct fragment *f);
 /* Reads one value of any type, as raw RESP. */
 struct bytes fragment__next_value(struct fragment *f);
 job_merge replies__first, replies__workspace, replies__sum, replies__by_key, replies__any,
-    replies__all_true, replies__keys, replies__scan;
+    replies__all_true, replies__keys, replies__scan, replies__least;
 
 /* ---- Sending an engine's request to all primaries (scatter.c). */
 cmd_run_conn scatter__answer, scatter__answer_clock, scatter__answer_series;

@@ -86,6 +86,23 @@ void replies__sum(struct proxy_job *j, struct reply *r)
     reply_i64(r, sum);
 }
 
+/* Merges integers, or arrays of two, into the least of each. */
+void replies__least(struct proxy_job *j, struct reply *r)
+{
+    int64_t count = j->fragments[0].reply.data[0] == RESP_ARRAY ? 2 : 1;
+    for (uint32_t i = 0; count > 1 && i < j->count; i++)
+        j->malformed |= fragment__next_count(&j->fragments[i]) != count;
+    if (count > 1) reply_array(r, count);
+    while (count-- > 0) {
+        int64_t least = INT64_MAX;
+        for (uint32_t i = 0; i < j->count; i++) {
+            int64_t number = next_number(&j->fragments[i]);
+            if (number < least) least = number;
+        }
+        reply_i64(r, least);
+    }
+}
+
 /* Merges WS INFO: the definition from the first node, and the usage summed over all nodes. */
 void replies__workspace(struct proxy_job *j, struct reply *r)
 {

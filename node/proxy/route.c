@@ -11,23 +11,42 @@
 #include "node/replication/group/flow.h"
 #include "node/workspace/workspace.h"
 #include "shard/rt/sock.h"
+#include "shard/script/script.h"
 
 /* Bounds the replies in flight for a client that does not read them. */
 #define PIPELINED_JOBS_MAX 64u
 
-uint16_t route__slot(struct worker *w, const struct request *rq)
+void route__add_slot(const struct slotmap *m, struct whereabouts *keys, uint16_t slot)
 {
-    if (rq->spec->keys.first == 0 && rq->spec->key_specs_count == 0) return NO_SLOT;
+    if (keys->slot == NO_SLOT) keys->slot = slot;
+    keys->marked |= route__is_migrating(m, slot);
+    if (slot == keys->slot) return;
+    keys->several = true;
+    keys->apart |= m->group_of[slot] != m->group_of[keys->slot] || !cluster_crosses_slots(m);
+}
+
+void route__add_keys(struct worker *w, struct whereabouts *keys, const struct request *rq)
+{
+    if (likely(spec_is_simple(rq->spec, rq->argc))) {
+        route__add_slot(w->map, keys, rq->key.slot);
+        return;
+    }
+    if (rq->spec->keys.first == 0 && rq->spec->key_specs_count == 0) return;
     struct arena_mark mark = arena_mark(&w->args);
     uint32_t *positions = arena_alloc(&w->args, rq->argc * sizeof *positions);
-    uint16_t slot = NO_SLOT;
-    for (uint32_t n = spec_key_positions(rq->spec, rq->argv, rq->argc, positions);
-         n > 0 && slot != MANY_SLOTS; n--) {
-        uint16_t own = slot_of_key(rq->argv[positions[n - 1]]);
-        slot = slot == NO_SLOT || slot == own ? own : MANY_SLOTS;
-    }
+    uint32_t count = spec_key_positions(rq->spec, rq->argv, rq->argc, positions);
+    for (uint32_t i = 0; i < count && !keys->apart; i++)
+        route__add_slot(w->map, keys, slot_of_key(rq->argv[positions[i]]));
     arena_rewind(&w->args, mark);
-    return slot;
+}
+
+struct whereabouts route__home(const struct worker *w)
+{
+    const struct slotmap *m = w->map;
+    uint16_t group = m->nodes[w->map_me].group;
+    if (group != SLOTMAP_NONE && m->groups[group].slots_count > 0)
+        return (struct whereabouts){.slot = m->ranges[m->groups[group].first_range].first};
+    return m->ranges_count > 0 ? (struct whereabouts){.slot = m->ranges[0].first} : NOWHERE;
 }
 
 bool route__is_migrating(const struct slotmap *m, uint16_t slot)
@@ -39,18 +58,42 @@ bool route__is_migrating(const struct slotmap *m, uint16_t slot)
 
 /* A migrating slot never counts as local. Its requests go through an upstream even to this node,
  * so that the proxy handles any ASK and the client never sees it. */
-bool route__is_local(const struct worker *w, uint16_t slot)
+bool route__is_local(const struct conn *c, struct whereabouts keys, bool writes)
 {
-    if (slot >= SLOT_COUNT) return slot == NO_SLOT;
-    const struct slotmap_group *owner = slotmap_owner(w->map, slot);
-    return owner != NULL && owner->primary == w->map_me && !route__is_migrating(w->map, slot);
+    const struct worker *w = c->worker;
+    if (keys.slot == NO_SLOT) return true;
+    uint16_t group = w->map->group_of[keys.slot];
+    if (keys.apart || keys.marked || group == SLOTMAP_NONE ||
+        group != w->map->nodes[w->map_me].group)
+        return false;
+    return w->map->groups[group].primary == w->map_me || (c->session.readonly && !writes);
 }
 
-bool route__has_other_groups(const struct worker *w)
+bool route__is_one_group(const struct slotmap *m)
+{
+    return m->marks_count == 0 &&
+           (m->ranges_count == 0 ||
+            slotmap_owner(m, m->ranges[0].first)->slots_count == m->slots_count);
+}
+
+bool route__is_primary(const struct worker *w)
 {
     uint16_t group = w->map->nodes[w->map_me].group;
-    return w->map->marks_count > 0 ||
-           w->map->slots_count > (group != SLOTMAP_NONE ? w->map->groups[group].slots_count : 0u);
+    return group == SLOTMAP_NONE || w->map->groups[group].primary == w->map_me;
+}
+
+bool route__covers_all_keys(const struct cmd_spec *spec)
+{
+    enum cmd_proxy via = spec->proxy;
+    return via == VIA_ALL || via == VIA_ALL_SUM || via == VIA_ALL_JOIN || via == VIA_ALL_PICK ||
+           via == VIA_SCAN;
+}
+
+/* A script without flags may write, so it goes to the primary. */
+bool route__writes(const struct request *rq)
+{
+    if (rq->spec->spread != SPREAD_SCRIPT) return rq->spec->flags & CMD_WRITE;
+    return (rq->spec->flags & CMD_MAY_REPLICATE) && !script_says_no_writes(rq);
 }
 
 enum proxy_verdict route__refuse(struct conn *c, const struct request *rq, const char *error)
@@ -106,34 +149,68 @@ static bool may_block(const struct request *rq)
            (spread == SPREAD_WAIT_READ && block_read_place(rq) != 0);
 }
 
+static uint32_t flags_of(const struct request *rq, struct whereabouts keys)
+{
+    return may_block(rq) ? JOB_BLOCKS : keys.marked ? 0 : JOB_PIPELINED;
+}
+
+static struct proxy_job *job_for(struct conn *c, const struct request *rq, struct whereabouts keys)
+{
+    struct proxy_job *j =
+        job__new(c, flags_of(rq, keys) | peer__user_flags(rq->spec), replies__first);
+    fragment__add_command(job__add_for(j, keys), rq->argv, rq->argc);
+    return j;
+}
+
+static struct whereabouts keys_of(struct worker *w, const struct request *rq)
+{
+    struct whereabouts keys = NOWHERE;
+    route__add_keys(w, &keys, rq);
+    return keys.slot == NO_SLOT && rq->spec->spread == SPREAD_SCRIPT ? route__home(w) : keys;
+}
+
 static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
 {
-    struct worker *w = c->worker;
-    uint16_t slot = route__slot(w, rq);
-    if (slot == NO_SLOT) return after_jobs(c, rq);
+    struct whereabouts keys = keys_of(c->worker, rq);
+    if (keys.slot == NO_SLOT) return after_jobs(c, rq);
     if (c->flags & CONN_MULTI) {
-        const char *error = slot == MANY_SLOTS ? CROSS_SLOT_ERROR : cluster_refuses(rq);
+        const char *error = keys.apart ? CROSS_SLOT_ERROR : cluster_refuses(rq);
         return error != NULL ? route__refuse(c, rq, error) : PROXY_QUEUE;
     }
-    if (slot == MANY_SLOTS) {
-        if (!split__is_possible(rq)) return route__refuse(c, rq, CROSS_SLOT_ERROR);
-        if (route__may_start(c, rq, false)) split__by_slot(c, rq);
+    if (keys.several && (keys.apart || keys.marked) && split__is_possible(rq)) {
+        if (route__may_start(c, rq, false)) split__start(c, rq);
         return PROXY_TAKEN;
     }
-    /* A blocked client is redirected when its slot moves, so a blocking command goes through an
-     * upstream even to this node. */
-    uint32_t flags = may_block(rq)                       ? JOB_BLOCKS
-                     : route__is_migrating(w->map, slot) ? 0
-                                                         : JOB_PIPELINED;
-    bool overlaps = flags == JOB_PIPELINED && may_overlap(c, slot);
-    if (flags != JOB_BLOCKS && route__is_local(w, slot))
-        return overlaps && !config.strict_order ? PROXY_LOCAL : after_jobs(c, rq);
-    if (!route__may_start(c, rq, overlaps)) return PROXY_TAKEN;
-    flags |= peer__user_flags(rq->spec);
-    struct proxy_job *j = job__new(c, flags, replies__first);
-    fragment__add_command(job__add(j, slot), rq->argv, rq->argc);
-    job__submit(j);
+    if (keys.apart) return route__refuse(c, rq, CROSS_SLOT_ERROR);
+    bool overlaps = flags_of(rq, keys) == JOB_PIPELINED && may_overlap(c, keys.slot);
+    if (route__is_local(c, keys, c->session.readonly && route__writes(rq)))
+        return overlaps && !config.strict_order && !c->session.readonly ? PROXY_LOCAL
+                                                                        : after_jobs(c, rq);
+    if (route__may_start(c, rq, overlaps)) job__submit(job_for(c, rq, keys));
     return PROXY_TAKEN;
+}
+
+bool route__takes_request(struct conn *c, const struct request *rq)
+{
+    if (!route__is_proxied(c, rq)) return false;
+    if (rq->spec->proxy == VIA_EXEC) return transaction__exec(c, rq, false) == PROXY_TAKEN;
+    struct whereabouts keys = keys_of(c->worker, rq);
+    if (keys.slot == NO_SLOT || (c->flags & CONN_MULTI)) return false;
+    if (route__may_start(c, rq, false)) job__submit(job_for(c, rq, keys));
+    return true;
+}
+
+bool route__takes_blocked(struct conn *c)
+{
+    const struct request *rq = block_request(c);
+    if (!route__is_proxied(c, rq)) return false;
+    struct proxy_job *j = job_for(c, rq, keys_of(c->worker, rq));
+    j->flags &= ~(uint32_t)JOB_PIPELINED;
+    if (block_let_go(c, BYTES_LIT("")) && !(c->flags & CONN_CLOSING))
+        job__submit(j);
+    else
+        job__free(j);
+    return true;
 }
 
 /* ---- commands with their own routing rule */
@@ -146,12 +223,22 @@ static enum proxy_verdict end_watch(struct conn *c, const struct request *rq)
     return PROXY_LOCAL;
 }
 
+static enum proxy_verdict exec(struct conn *c, const struct request *rq)
+{
+    return transaction__exec(c, rq, true);
+}
+
+/* Every primary waits for all that it has acknowledged, and the least count is the answer. */
 static enum proxy_verdict wait_for_copies(struct conn *c, const struct request *rq)
 {
-    if (proxy__of(c) == NULL || !proxy__of(c)->wrote) return after_jobs(c, rq);
-    return route__refuse(c, rq,
-                         "ERR WAIT and WAITAOF do not cover writes that were forwarded to other "
-                         "nodes. Use CLIENT DURABILITY");
+    bool wrote_elsewhere = proxy__of(c) != NULL && proxy__of(c)->wrote;
+    if ((route__is_primary(c->worker) && !wrote_elsewhere) || (c->flags & CONN_MULTI))
+        return after_jobs(c, rq);
+    if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
+    struct proxy_job *j = job__new(c, JOB_BLOCKS, replies__least);
+    job__add_primaries(j, rq->argv, rq->argc);
+    job__submit(j);
+    return PROXY_TAKEN;
 }
 
 static enum proxy_verdict tracking(struct conn *c, const struct request *rq)
@@ -164,12 +251,6 @@ static enum proxy_verdict tracking(struct conn *c, const struct request *rq)
     return route__refuse(c, rq,
                          "ERR CLIENT TRACKING would miss changes on other nodes with cluster-mode "
                          "proxy. Use a port with cluster-mode redirect");
-}
-
-static bool is_primary(const struct worker *w)
-{
-    uint16_t group = w->map->nodes[w->map_me].group;
-    return group == SLOTMAP_NONE || w->map->groups[group].primary == w->map_me;
 }
 
 static const struct rule {
@@ -195,7 +276,7 @@ static const struct rule {
     [VIA_SCAN] = {.route = cluster_scan__route},
     [VIA_WATCH] = {.route = transaction__watch},
     [VIA_UNWATCH] = {.route = end_watch},
-    [VIA_EXEC] = {.route = transaction__exec},
+    [VIA_EXEC] = {.route = exec},
     [VIA_DISCARD] = {.route = end_watch},
     [VIA_RESET] = {.route = end_watch},
     [VIA_WAIT] = {.route = wait_for_copies},
@@ -205,8 +286,10 @@ static const struct rule {
 static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
                                        const struct rule *rule)
 {
-    if (is_primary(c->worker) && !route__has_other_groups(c->worker)) return after_jobs(c, rq);
-    if (c->flags & CONN_MULTI) return route__refuse(c, rq, NOT_IN_MULTI);
+    const struct worker *w = c->worker;
+    if (route__is_primary(w) && !cluster_has_other_groups(w)) return after_jobs(c, rq);
+    if (c->flags & CONN_MULTI)
+        return route__is_one_group(w->map) ? PROXY_QUEUE : route__refuse(c, rq, NOT_IN_MULTI);
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     struct proxy_job *j = job__new(c, rule->flags, rule->merge);
     bool counts = rule->merge == replies__sum && !workspace_is_bound(c);
@@ -215,18 +298,18 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
     return PROXY_TAKEN;
 }
 
-/* Returns true if the connection's requests may be forwarded. A transaction stays in the mode in
- * which its WATCH began. */
-static bool is_proxied(const struct conn *c, const struct request *rq)
+bool route__is_proxied(const struct conn *c, const struct request *rq)
 {
+    const struct proxy_client *p = proxy__of(c);
     /* A forwarded write would take effect at once, outside the TXN. */
-    if (c->flags & CONN_TXN) return false;
-    if (proxy__of(c) != NULL && proxy__of(c)->watch.slot != NO_SLOT) return true;
-    bool by_port = (proxy__of(c) != NULL && proxy__of(c)->on_proxy_port) || scope__forwards(c, rq);
+    if (c->flags & (CONN_TXN | CONN_PEER | CONN_LOCAL)) return false;
+    /* A transaction stays in the mode in which its WATCH began. */
+    if (p != NULL && p->watch.keys.slot != NO_SLOT) return true;
+    bool by_port = (p != NULL && p->on_proxy_port) || scope__forwards(c, rq);
     /* A client in a workspace cannot compute the slots of its keys. */
     return (by_port || c->session.wants_proxy || cluster_opts.mode == CLUSTER_MODE_PROXY ||
             workspace_is_bound(c)) &&
-           !c->session.readonly && c->session.user != ACL_NODE && multi_watched(c) == 0;
+           !c->session.wants_node && c->session.user != ACL_NODE;
 }
 
 void proxy_accepted(struct conn *c)
@@ -248,8 +331,8 @@ static enum proxy_verdict proxy__route(struct conn *c, const struct request *rq)
     if (proxy__of(c) != NULL && !topo_id_is_none(proxy__of(c)->chosen_node) &&
         rq->spec->run_conn != scope__run)
         return scope__to_node(c, rq);
-    bool in_any_mode = (rule->flags & JOB_CATALOG) && is_primary(c->worker);
-    if (!in_any_mode && !is_proxied(c, rq)) return after_jobs(c, rq);
+    bool in_any_mode = (rule->flags & JOB_CATALOG) && route__is_primary(c->worker);
+    if (!in_any_mode && !route__is_proxied(c, rq)) return after_jobs(c, rq);
     const char *refusal = rule->flags & JOB_CATALOG ? cluster_refuses(rq) : NULL;
     if (refusal != NULL) return route__refuse(c, rq, refusal);
     return rule->route != NULL ? rule->route(c, rq) : to_primaries(c, rq, rule);

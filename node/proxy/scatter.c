@@ -111,7 +111,15 @@ static void submit(struct worker *w, struct everywhere *ask, void *arg)
 
 bool proxy_searches_other_nodes(const struct worker *w)
 {
-    return w->map != NULL && route__has_other_groups(w);
+    return w->map != NULL && cluster_has_other_groups(w);
+}
+
+/* A replica's data lags, so it answers at the one address only after READONLY. */
+static bool needs_primaries(const struct conn *c, const struct cmd_spec *spec)
+{
+    return cluster_has_other_groups(c->worker) ||
+           (!route__is_primary(c->worker) && !c->session.readonly &&
+            route__is_proxied(c, &(struct request){.spec = spec}));
 }
 
 void proxy_ask(struct call *c, const struct engine *engine, struct bytes question,
@@ -128,7 +136,7 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
            strcmp(engine->name, scattered[which].engine) != 0)
         which++;
     if (w->map == NULL || which == SCATTERED || (conn->flags & CONN_CLOSING) ||
-        conn_is_peer(conn) || !route__has_other_groups(w)) {
+        conn_is_peer(conn) || !needs_primaries(conn, c->spec)) {
         dispatch_ask_engines(c, engine, question, join, arg, foreign_for(conn));
         return;
     }

@@ -50,11 +50,8 @@ void scope__run(struct call *call)
 
 bool scope__forwards(const struct conn *c, const struct request *rq)
 {
-    enum cmd_proxy via = rq->spec->proxy;
-    bool over_all_keys = via == VIA_ALL || via == VIA_ALL_SUM || via == VIA_ALL_JOIN ||
-                         via == VIA_ALL_PICK || via == VIA_SCAN;
-    return (c->flags & CONN_ADMIN_PORT) &&
-           (!over_all_keys || (proxy__of(c) != NULL && proxy__of(c)->covers_cluster));
+    return (c->flags & CONN_ADMIN_PORT) && (!route__covers_all_keys(rq->spec) ||
+                                            (proxy__of(c) != NULL && proxy__of(c)->covers_cluster));
 }
 
 static bool is_about_a_node(const struct cmd_spec *spec)

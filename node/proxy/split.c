@@ -1,5 +1,5 @@
 /* node/proxy/split.c: splits a multi-key command such as MGET, MSET or DEL into one command per
- * slot, on the client's worker. */
+ * group, on the client's worker. It splits by slot where a node may not take keys of several. */
 #include <stdio.h>
 
 #include "node/commands.h"
@@ -7,6 +7,7 @@
 
 static job_merge *merge_of(const struct cmd_spec *spec)
 {
+    spec = commands_by_id(spec->id); /* A workspace has a copy with another spread. */
     if (spec->spread == SPREAD_SUM) return replies__sum;
     if (spec->spread == SPREAD_GATHER || (spec->traits & TRAIT_REPLIES_BY_KEY))
         return replies__by_key;
@@ -18,28 +19,51 @@ bool split__is_possible(const struct request *rq)
     return merge_of(rq->spec) != NULL && rq->spec->keys.first == 1 && rq->spec->keys.last < 0;
 }
 
+/* ---- The scratch table, which finds the fragment of a slot or group. */
+
+static uint16_t *table_of(const struct proxy_job *j)
+{
+    struct proxy_worker *pw = part_state(j->client->worker, proxy);
+    if (pw->fragment_of_slot == NULL)
+        pw->fragment_of_slot =
+            mem_zalloc(MEM_CLUSTER, SPLIT_TABLE_SIZE * sizeof *pw->fragment_of_slot);
+    return pw->fragment_of_slot;
+}
+
+/* Returns the index of the fragment for a key of that slot, creating the fragment if necessary. */
+static uint32_t fragment_for(struct proxy_job *j, uint16_t slot, bool by_group)
+{
+    uint16_t group = j->map->group_of[slot];
+    by_group = by_group && group != SLOTMAP_NONE && !route__is_migrating(j->map, slot);
+    uint16_t *entry = &table_of(j)[by_group ? SLOT_COUNT + group : slot];
+    if (*entry == 0) {
+        (void)job__add(j, slot);
+        *entry = (uint16_t)j->count;
+    }
+    j->fragments[*entry - 1].several |= j->fragments[*entry - 1].slot != slot;
+    return *entry - 1u;
+}
+
 struct fragment *split__distribute(struct proxy_job *j, uint32_t k, uint16_t slot)
 {
     assert(k < j->keys && slot < SLOT_COUNT);
-    struct proxy_worker *pw = part_state(j->client->worker, proxy);
-    if (pw->fragment_of_slot == NULL)
-        pw->fragment_of_slot = mem_zalloc(MEM_CLUSTER, SLOT_COUNT * sizeof *pw->fragment_of_slot);
     if (j->fragment_of == NULL)
         j->fragment_of = mem_alloc(MEM_REPLY, j->keys * sizeof *j->fragment_of);
-    if (pw->fragment_of_slot[slot] == 0) {
-        (void)job__add(j, slot);
-        pw->fragment_of_slot[slot] = (uint16_t)j->count;
-    }
-    j->fragment_of[k] = pw->fragment_of_slot[slot] - 1u;
+    j->fragment_of[k] = fragment_for(j, slot, false);
     return &j->fragments[j->fragment_of[k]];
 }
 
 void split__distributed(struct proxy_job *j)
 {
-    struct proxy_worker *pw = part_state(j->client->worker, proxy);
-    for (uint32_t i = 0; i < j->count; i++)
-        pw->fragment_of_slot[j->fragments[i].slot] = 0;
+    uint16_t *table = table_of(j);
+    for (const struct fragment *f = j->fragments; f < j->fragments + j->count; f++) {
+        uint16_t group = j->map->group_of[f->slot];
+        table[f->slot] = 0;
+        if (group != SLOTMAP_NONE) table[SLOT_COUNT + group] = 0;
+    }
 }
+
+/* ---- Dealing a command's keys to fragments. */
 
 static void add_words(struct fragment *f, const struct bytes *words, uint32_t count)
 {
@@ -47,12 +71,40 @@ static void add_words(struct fragment *f, const struct bytes *words, uint32_t co
         reply_bulk(&(struct reply){.out = &f->request, .proto = 2}, words[i]);
 }
 
-void split__by_slot(struct conn *c, const struct request *rq)
+/* Returns the number of arguments after the keys, which every fragment repeats. */
+static uint32_t trailing_of(const struct cmd_spec *spec)
 {
-    uint32_t step = (uint32_t)rq->spec->keys.step;
-    /* Arguments after the keys, which every fragment repeats. */
-    uint32_t trailing = (uint32_t)(-rq->spec->keys.last - 1);
-    if ((rq->argc - 1 - trailing) % step != 0) {
+    return (uint32_t)(-spec->keys.last - 1);
+}
+
+/* Writes the command into fragments that have none yet, and each key's fragment to `owners_out`. */
+static void deal(struct proxy_job *j, const struct bytes *argv, uint32_t argc, bool by_group,
+                 uint32_t *owners_out)
+{
+    uint32_t step = (uint32_t)j->split->keys.step, trailing = trailing_of(j->split);
+    uint32_t keys = (argc - 1 - trailing) / step;
+    for (uint32_t k = 0; k < keys; k++) {
+        owners_out[k] = fragment_for(j, slot_of_key(argv[1 + k * step]), by_group);
+        j->fragments[owners_out[k]].keys++;
+    }
+    split__distributed(j);
+    for (uint32_t k = 0; k < keys; k++) {
+        struct fragment *f = &j->fragments[owners_out[k]];
+        if (f->commands == 0) {
+            f->commands = 1;
+            reply_array(&(struct reply){.out = &f->request, .proto = 2},
+                        1 + f->keys * step + trailing);
+            add_words(f, argv, 1);
+        }
+        add_words(f, &argv[1 + k * step], step);
+        if (--f->keys == 0) add_words(f, argv + argc - trailing, trailing);
+    }
+}
+
+void split__start(struct conn *c, const struct request *rq)
+{
+    uint32_t step = (uint32_t)rq->spec->keys.step, words = rq->argc - 1 - trailing_of(rq->spec);
+    if (words % step != 0) {
         char error[128];
         (void)snprintf(error, sizeof error, "ERR wrong number of arguments for '%s' command",
                        commands_full_name(rq->spec));
@@ -60,18 +112,44 @@ void split__by_slot(struct conn *c, const struct request *rq)
         return;
     }
     struct proxy_job *j = job__new(c, 0, merge_of(rq->spec));
-    j->keys = (rq->argc - 1 - trailing) / step;
-    for (uint32_t k = 0; k < j->keys; k++)
-        split__distribute(j, k, slot_of_key(rq->argv[1 + k * step]))->keys++;
-    split__distributed(j);
-    for (struct fragment *f = j->fragments; f < j->fragments + j->count; f++) {
-        f->commands = 1;
-        buf_addf(&f->request, "*%u\r\n", 1 + f->keys * step + trailing);
-        add_words(f, rq->argv, 1);
-    }
-    for (uint32_t k = 0; k < j->keys; k++)
-        add_words(&j->fragments[j->fragment_of[k]], &rq->argv[1 + k * step], step);
-    for (uint32_t i = 0; i < j->count; i++)
-        add_words(&j->fragments[i], rq->argv + rq->argc - trailing, trailing);
+    j->split = rq->spec;
+    j->keys = words / step;
+    j->fragment_of = mem_alloc(MEM_REPLY, j->keys * sizeof *j->fragment_of);
+    deal(j, rq->argv, rq->argc, cluster_crosses_slots(j->map), j->fragment_of);
     job__submit(j);
+}
+
+/* The fragment keeps the keys of its first slot, and new ones take the others. */
+static void split_by_slot(struct proxy_job *j, uint32_t index)
+{
+    struct arena *arena = &j->client->worker->args;
+    struct arena_mark mark = arena_mark(arena);
+    struct fragment *f = &j->fragments[index];
+    struct buf request = f->request;
+    const struct resp_limits limits = {
+        .multibulk_max = INT32_MAX, .bulk_max = INT64_MAX, .authenticated = true};
+    struct resp_request parsed;
+    enum resp_result result = resp_parse(&(struct resp_parser){.resume_at = 0}, &limits, arena,
+                                         request.data, request.len, &parsed);
+    assert(result == RESP_DONE);
+    buf_init(&f->request, MEM_REPLY);
+    f->commands = 0;
+    f->several = false;
+    table_of(j)[f->slot] = (uint16_t)(index + 1);
+    uint32_t *owners = arena_alloc(arena, parsed.argc * sizeof *owners);
+    deal(j, parsed.argv, parsed.argc, false, owners);
+    for (uint32_t k = 0; k < j->keys; k++)
+        if (j->fragment_of[k] == index) j->fragment_of[k] = *owners++;
+    buf_free(&request);
+    arena_rewind(arena, mark);
+}
+
+void split__again(struct proxy_job *j)
+{
+    for (uint32_t i = 0, count = j->count; i < count; i++) {
+        const struct fragment *f = &j->fragments[i];
+        if (f->several && f->state == FRAGMENT_UNSENT &&
+            proxy__begins(buf_bytes(&f->reply), "-TRYAGAIN"))
+            split_by_slot(j, i);
+    }
 }

@@ -1,10 +1,12 @@
 /* node/proxy/transaction.c: forwards transactions, on the client's worker. MULTI queues commands
- * on the client's node, and EXEC sends them all to the primary of their slot. WATCH is forwarded
- * at once. If its connection is lost or the slot moves, EXEC replies as if a watched key had
+ * on the client's node, and EXEC sends them all to the primary of their keys. WATCH is forwarded
+ * at once. If its connection is lost or a slot moves, EXEC replies as if a watched key had
  * changed. */
 #include "node/acl/acl.h"
+#include "node/dispatch/ask_held.h"
 #include "node/dispatch/forward.h"
 #include "node/proxy/proxy_priv.h"
+#include "shard/resp/value.h"
 
 #define WATCH_LOST UINT64_MAX /* A tag that matches no upstream. */
 
@@ -16,17 +18,30 @@ static void add_word(struct fragment *f, const char *command)
 
 void transaction__unwatch(struct conn *c)
 {
-    if (proxy__of(c) != NULL) proxy__of(c)->watch.slot = NO_SLOT;
+    if (proxy__of(c) != NULL) proxy__of(c)->watch.keys = NOWHERE;
+}
+
+/* Returns where the watched keys are by the current map, as far as their first slot tells. */
+static struct whereabouts watched_by(const struct conn *c)
+{
+    struct whereabouts keys = NOWHERE,
+                       there = proxy__of(c) != NULL ? proxy__of(c)->watch.keys : NOWHERE;
+    if (multi_watched(c) > 0) there.slot = multi_watched_slot(c, &there.several);
+    if (there.slot != NO_SLOT) route__add_slot(c->worker->map, &keys, there.slot);
+    keys.several = there.several;
+    return keys;
 }
 
 static void note_watch(struct proxy_job *j, struct reply *r)
 {
     struct proxy_client *p = j->client;
-    const struct upstream *u = upstream__find(p, j->fragments[0].node);
-    bool holds = u != NULL && (p->watch.slot == NO_SLOT || p->watch.tag == u->tag);
+    const struct fragment *f = j->fragments;
+    const struct upstream *u = upstream__find(p, f->node);
+    bool holds = u != NULL && multi_watched(p->conn) == 0 &&
+                 (p->watch.keys.slot == NO_SLOT || p->watch.tag == u->tag);
     p->watch.tag = holds ? u->tag : WATCH_LOST;
-    p->watch.slot = j->fragments[0].slot;
-    p->watch.asking = j->fragments[0].asking;
+    p->watch.keys = (struct whereabouts){.slot = f->slot, .several = f->several};
+    p->watch.asking = f->asking;
     reply_ok(r);
 }
 
@@ -34,12 +49,18 @@ enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq)
 {
     /* WATCH's own handler refuses to run inside MULTI. */
     if (c->flags & CONN_MULTI) return PROXY_QUEUE;
+    if (c->pends_count > 0) {
+        conn_postpone(c, WAIT_ORDER);
+        return PROXY_TAKEN;
+    }
+    struct whereabouts keys = watched_by(c);
+    bool is_first = proxy__of(c) == NULL || proxy__of(c)->watch.keys.slot == NO_SLOT;
+    route__add_keys(c->worker, &keys, rq);
+    if (keys.apart) return route__refuse(c, rq, CROSS_SLOT_ERROR);
+    if (is_first && route__is_local(c, keys, true)) return PROXY_LOCAL;
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
-    uint16_t slot = route__slot(c->worker, rq), watched = proxy__client(c)->watch.slot;
-    if (slot == MANY_SLOTS || (watched != NO_SLOT && watched != slot))
-        return route__refuse(c, rq, CROSS_SLOT_ERROR);
-    struct proxy_job *j = job__new(c, watched == NO_SLOT ? JOB_UNWATCH : 0, note_watch);
-    fragment__add_command(job__add(j, slot), rq->argv, rq->argc);
+    struct proxy_job *j = job__new(c, is_first ? JOB_UNWATCH : 0, note_watch);
+    fragment__add_command(job__add_for(j, keys), rq->argv, rq->argc);
     job__submit(j);
     return PROXY_TAKEN;
 }
@@ -47,29 +68,46 @@ enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq)
 /* ---- EXEC */
 
 struct survey { /* A summary of the queued commands. */
-    uint16_t slot, first_slot;
+    struct whereabouts keys;
     uint32_t commands;
-    uint32_t user_flags; /* Bits of enum job_flag. */
+    uint32_t job_flags;     /* Bits of enum job_flag. */
+    struct session session; /* The session as the commands will leave it. */
     bool writes, indivisible;
+    bool needs_data; /* A command without keys reads or writes data. */
+    bool covers_all_keys;
     const char *refusal; /* Why the commands cannot be forwarded, or NULL. */
 };
 
 static bool runs_anywhere(const struct cmd_spec *spec)
 {
-    return spec->spread != SPREAD_CONN || spec->proxy == VIA_ANY_NODE || spec->proxy == VIA_UNWATCH;
+    return spec->spread != SPREAD_CONN || spec->proxy == VIA_ANY_NODE ||
+           spec->proxy == VIA_UNWATCH || spec->proxy == VIA_WAIT;
+}
+
+static void survey_select(struct conn *c, const struct request *rq, struct survey *s)
+{
+    struct call call = {.spec = rq->spec, .argv = rq->argv, .argc = rq->argc, .conn = c};
+    rq->spec->follow(&call, &s->session);
+    if (s->session.db == c->session.db) return;
+    s->job_flags |= JOB_SELECTS;
+    s->indivisible = true;
 }
 
 static void survey_one(struct conn *c, const struct request *rq, void *ctx)
 {
     struct survey *s = ctx;
-    uint16_t slot = route__slot(c->worker, rq);
+    struct whereabouts own = NOWHERE;
+    bool asks_one_group = ask_is_query(rq->spec) && route__is_one_group(c->worker->map);
+    route__add_keys(c->worker, &own, rq);
+    route__add_keys(c->worker, &s->keys, rq);
     s->commands++;
-    if (s->slot == NO_SLOT) s->first_slot = slot;
-    s->indivisible |= slot == MANY_SLOTS;
-    if (slot != NO_SLOT) s->slot = s->slot == NO_SLOT || s->slot == slot ? slot : MANY_SLOTS;
-    s->user_flags |= peer__user_flags(rq->spec);
-    s->writes |= (rq->spec->flags & MAY_WRITE) != 0;
-    if (!runs_anywhere(rq->spec))
+    s->indivisible |= own.several;
+    s->job_flags |= peer__user_flags(rq->spec);
+    s->writes |= route__writes(rq);
+    s->covers_all_keys |= route__covers_all_keys(rq->spec);
+    s->needs_data |= rq->spec->spread == SPREAD_SCRIPT || asks_one_group || s->covers_all_keys;
+    if (rq->spec->traits & TRAIT_SELECTS_DB) survey_select(c, rq, s);
+    if (!runs_anywhere(rq->spec) && !asks_one_group)
         s->refusal = "its keys are on another node, so it cannot hold searches or commands about "
                      "the connection or the server";
     if (!acl_may_all(c->session.user) && acl_check(c->session.user, rq).denied != ACL_OK)
@@ -82,11 +120,20 @@ static void add_queued(struct conn *c, const struct request *rq, void *fragment)
     fragment__add_command(fragment, rq->argv, rq->argc);
 }
 
+static void take_exec(struct proxy_job *j, struct reply *r)
+{
+    struct bytes reply = buf_bytes(&j->fragments[0].reply);
+    bool has_run = reply.data[0] == RESP_ARRAY && !proxy__begins(reply, "*-1");
+    if ((j->flags & JOB_SELECTS) && has_run) j->client->conn->session.db = j->db;
+    replies__first(j, r);
+}
+
 static void forward_exec(struct conn *c, const struct request *rq, const struct survey *s)
 {
-    uint32_t flags = proxy__of(c)->watch.slot != NO_SLOT ? JOB_WATCHED : JOB_UNWATCH;
-    struct proxy_job *j = job__new(c, flags | s->user_flags, replies__first);
-    struct fragment *f = job__add(j, s->slot);
+    uint32_t flags = proxy__of(c)->watch.keys.slot != NO_SLOT ? JOB_WATCHED : JOB_UNWATCH;
+    struct proxy_job *j = job__new(c, flags | s->job_flags, take_exec);
+    struct fragment *f = job__add_for(j, s->keys);
+    j->db = s->session.db;
     f->asking = flags == JOB_WATCHED && j->client->watch.asking;
     add_word(f, "MULTI");
     multi_each_of_exec(c, rq, add_queued, f);
@@ -105,8 +152,9 @@ struct dealer {
 static void distribute_queued(struct conn *c, const struct request *rq, void *ctx)
 {
     struct dealer *d = ctx;
-    uint16_t slot = route__slot(c->worker, rq);
-    if (slot != NO_SLOT) d->slot = slot;
+    struct whereabouts keys = NOWHERE;
+    route__add_keys(c->worker, &keys, rq);
+    if (keys.slot != NO_SLOT) d->slot = keys.slot;
     struct fragment *f = split__distribute(d->job, d->dealt++, d->slot);
     if (f->commands == 0) add_word(f, "MULTI");
     fragment__add_command(f, rq->argv, rq->argc);
@@ -115,9 +163,9 @@ static void distribute_queued(struct conn *c, const struct request *rq, void *ct
 /* Runs one transaction per slot, as cluster-proxy-split-multi allows. */
 static void split_exec(struct conn *c, const struct request *rq, const struct survey *s)
 {
-    struct proxy_job *j = job__new(c, JOB_UNWATCH | s->user_flags, replies__by_key);
+    struct proxy_job *j = job__new(c, JOB_UNWATCH | s->job_flags, replies__by_key);
     j->keys = s->commands;
-    multi_each_of_exec(c, rq, distribute_queued, &(struct dealer){.job = j, .slot = s->first_slot});
+    multi_each_of_exec(c, rq, distribute_queued, &(struct dealer){.job = j, .slot = s->keys.slot});
     split__distributed(j);
     for (uint32_t i = 0; i < j->count; i++)
         add_word(&j->fragments[i], "EXEC");
@@ -125,22 +173,40 @@ static void split_exec(struct conn *c, const struct request *rq, const struct su
     job__submit(j);
 }
 
-enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq)
+static void reply_changed(struct conn *c)
+{
+    size_t start;
+    struct reply reply = conn__reply_begin(c, &start);
+    reply_null_array(&reply);
+    conn_reply_end(c, &reply, start);
+}
+
+enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, bool may_stay)
 {
     if (!(c->flags & CONN_MULTI)) return PROXY_LOCAL;
-    struct survey s = {.slot = proxy__client(c)->watch.slot};
-    bool watches = s.slot != NO_SLOT;
+    struct survey s = {.keys = watched_by(c), .session = c->session};
+    bool watches = s.keys.slot != NO_SLOT, watches_here = multi_watched(c) > 0;
+    bool watches_there = proxy__of(c) != NULL && proxy__of(c)->watch.keys.slot != NO_SLOT;
+    bool has_lost_watch = watches_here && (watches_there || !route__is_local(c, s.keys, true));
     multi_each_of_exec(c, rq, survey_one, &s);
+    if (s.keys.slot == NO_SLOT && s.needs_data) s.keys = route__home(c->worker);
     bool aborted = multi__is_aborted(c);
-    if (!aborted && !watches && route__is_local(c->worker, s.slot)) return PROXY_LOCAL;
+    bool is_partial = s.covers_all_keys && !route__is_one_group(c->worker->map);
+    bool stays = s.keys.slot == NO_SLOT || (may_stay && route__is_local(c, s.keys, s.writes));
+    if (stays && !aborted && !watches_there && !has_lost_watch && !is_partial) return PROXY_LOCAL;
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     if (aborted)
         dispatch__reply_error(c, "EXECABORT Transaction discarded because of previous errors.");
-    else if (s.slot == MANY_SLOTS && (!cluster_opts.proxy_splits_multi || watches || s.indivisible))
+    else if (is_partial)
+        dispatch_refuse(c, rq, NOT_IN_MULTI);
+    else if (s.keys.apart && !has_lost_watch &&
+             (!cluster_opts.proxy_splits_multi || watches || s.indivisible))
         dispatch__reply_error(c, CROSS_SLOT_ERROR);
+    else if (watches_here)
+        reply_changed(c);
     else if (s.refusal != NULL)
         dispatch_refuse(c, rq, s.refusal);
-    else if (s.slot == MANY_SLOTS)
+    else if (s.keys.apart)
         split_exec(c, rq, &s);
     else
         forward_exec(c, rq, &s);

@@ -98,6 +98,7 @@ void upstream__send(struct fragment *f)
     update_session(u, f->job, out);
     if (f->asking) buf_add_bytes(out, BYTES_LIT("*1\r\n$7\r\n@ASKING\r\n"));
     buf_add_bytes(out, buf_bytes(&f->request));
+    if (f->job->flags & JOB_SELECTS) u->session.len = 0;
     f->state = FRAGMENT_SENT;
     f->replies_due = f->commands + f->asking;
     f->reply.len = 0;

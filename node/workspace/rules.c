@@ -162,11 +162,8 @@ void workspace__init_rules(void)
             *workspace__slice_spec(spec) = *spec;
             workspace__slice_spec(spec)->run = workspace_run_flush_slice;
         }
-        /* A quota must refuse all of an MSET or none, so it is not split by shard. In a cluster
-         * its keys share a shard anyway. */
-        if ((spec->spread == SPREAD_ALL_OK || spec->spread == SPREAD_ALL_NEW) &&
-            !config.cluster_enabled)
-            p->spread = SPREAD_KEY;
+        /* A quota must refuse all of an MSET or none, so it is not split by shard. */
+        if (spec->spread == SPREAD_ALL_OK || spec->spread == SPREAD_ALL_NEW) p->spread = SPREAD_KEY;
     }
 }
 

@@ -318,7 +318,7 @@ static const struct cmd_spec rows[] = {
      .summary = "Iterates over the keys of the database.", .syntax = "cursor [MATCH pattern] [COUNT count] [TYPE type]",
      .history = "6.0.0:Added the `TYPE` subcommand."},
     {.name = "SWAPDB", .run = run_swapdb, .arity = 3, .flags = CMD_WRITE | CMD_FAST, .acl = ACL_KEYSPACE | ACL_DANGEROUS,
-     .spread = SPREAD_EVERY_OK, .opcode = OP_SWAPDB, .group = "server", .since = "4.0.0", .complexity = "O(1)", .preset = PRESET_ADMIN, .temporal = HISTORY_RECORDED,
+     .spread = SPREAD_EVERY_OK, .opcode = OP_SWAPDB, .proxy = VIA_ALL, .group = "server", .since = "4.0.0", .complexity = "O(1)", .preset = PRESET_ADMIN, .temporal = HISTORY_RECORDED,
      .summary = "Swaps the contents of two databases.", .syntax = "index1 index2"},
 };
 // clang-format on

@@ -19,6 +19,13 @@ uint64_t db_count_in(const struct keyspace *ks, uint8_t db, const bool *by_slot)
     return keys;
 }
 
+bool db_has_keys_in(const struct keyspace *ks, const bool *by_slot)
+{
+    for (uint32_t db = 0; db < ks->databases; db++)
+        if (db_count(ks, (uint8_t)db) > 0 && db_count_in(ks, (uint8_t)db, by_slot) > 0) return true;
+    return false;
+}
+
 uint64_t db_count_visible(const struct keyspace *ks, uint8_t db)
 {
     return db_count(ks, db) - (ks->hidden != NULL ? db_count_in(ks, db, ks->hidden) : 0);

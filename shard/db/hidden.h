@@ -6,6 +6,7 @@
 
 void db_hide_slots(struct keyspace *ks, const bool *by_slot); /* borrowed; NULL: none */
 uint64_t db_count_in(const struct keyspace *ks, uint8_t db, const bool *by_slot);
+bool db_has_keys_in(const struct keyspace *ks, const bool *by_slot); /* in any database */
 
 /* As their namesakes in db.h, without the hidden slots. */
 uint64_t db_count_visible(const struct keyspace *ks, uint8_t db);

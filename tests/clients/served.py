@@ -20,6 +20,7 @@ class Served:
         # A cluster of one does not know its address; ioredis leaves out nodes without one.
         self.cluster = self.start_kind(["--cluster-enabled", "yes", "--cluster-announce-ip", "127.0.0.1"], None, None)
         with self.cluster.client() as c:
+            c.call_raw("CONFIG", "SET", "cluster-allow-cross-slot", "no")  # The same programs run on redis-server.
             c.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
             until(lambda: b"cluster_state:ok" in c.call("CLUSTER", "INFO"))  # redis-server takes some seconds
 

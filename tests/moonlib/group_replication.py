@@ -25,6 +25,7 @@ def copies(node):
 
 def reader(node, *options):
     client = node.client()
+    client.call("CLIENT", "CAPA", "node")
     client.call("READONLY", *options)
     return client
 

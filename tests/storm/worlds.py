@@ -237,7 +237,7 @@ class ClusterWorld(World):
     def read(self, node):
         """The node's own keys, which is all that a READONLY connection sees."""
         with node.client() as client:
-            client.call("READONLY")
+            client.pipeline([("CLIENT", "CAPA", "node"), ("READONLY",)])
             return contents(client, 1)
 
     def read_services(self):

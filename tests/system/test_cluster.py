@@ -33,7 +33,7 @@ def fixture_oracle():
 
 @pytest.fixture(scope="module", name="moons", params=(1, 2))
 def fixture_moons(request):
-    with start_moon(shards=request.param, args=ON) as server:
+    with start_moon(shards=request.param, args=[*ON, "--cluster-allow-cross-slot", "no"]) as server:
         yield server
 
 
@@ -247,16 +247,8 @@ KEYED = words("""
     SINTERSTORE {a} {a}1 {a}2
     OBJECT ENCODING a
     SELECT 0
-    SELECT 1
     SELECT x
-    SELECT 99
-    SWAPDB 0 1
-    SWAPDB 0 x
-    MOVE a 1
-    MOVE a x
     COPY a b
-    COPY {a} {a}b DB 1
-    COPY {a} {a}b DB 1 REPLACE
     COPY {a} {a}b DB 99
     COPY {a} {a}b DB x
     COPY {a} {a}b NONSENSE
@@ -313,35 +305,6 @@ def test_keys_of_scripts(pair):
     same(pair, LATE_KEYS)
 
 
-SCRIPTED = [["EVAL", "return redis.pcall(unpack(ARGV))", "1", "a", *command] for command in words("""
-    SET a 1
-    SELECT 0
-    SELECT 1
-    SELECT x
-    SELECT -1
-    SWAPDB 0 1
-    SWAPDB 0 x
-    MOVE a 1
-    COPY a {a}b DB 1
-    COPY a {a}b DB 1 REPLACE
-    COPY a {a}b DB x
-    COPY a {a}b DB 0
-    DEL a {a}b
-    DBSIZE
-""")]
-
-
-def test_scripts_have_one_database(pair):
-    """A key in another one would be served by nobody, and the next start refused for its sake."""
-    for server in pair:
-        with server.client() as c:
-            c.call("FLUSHALL")
-            c.call("CLUSTER", "RESET", "HARD")
-            c.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
-            wait_ok(c)
-    same(pair, SCRIPTED)
-
-
 TRANSACTIONS = words("""
     MULTI
     SET a 1
@@ -358,7 +321,7 @@ TRANSACTIONS = words("""
     EXEC
     MULTI
     PING
-    SELECT 1
+    SELECT 0
     SELECT 0
     GET a
     EXEC
@@ -724,15 +687,13 @@ def test_slots_that_have_keys_are_taken_at_a_start(tmp_path):
         assert c.call("GET", "k7") == b"7"
 
 
-def test_keys_of_other_databases_refuse_cluster_mode(tmp_path):
+def test_keys_of_other_databases_are_served_in_cluster_mode(tmp_path):
     folder = str(tmp_path)
     with start_moon(folder=folder, appendonly="yes") as moon, moon.client() as c:
         c.call("SELECT", 3)
         c.call("SET", "k", 1)
-    with pytest.raises(StartFailed) as failed:
-        start_moon(folder=folder, appendonly="yes", args=ON)
-    assert "there are keys in database 3" in str(failed.value)
-    with start_moon(folder=folder, appendonly="yes") as moon, moon.client() as c:
+    with start_moon(folder=folder, appendonly="yes", args=[*ON, "--cluster-require-full-coverage", "no"]) as moon, moon.client() as c:
+        wait_ok(c)
         c.call("SELECT", 3)
         assert c.call("GET", "k") == b"1"
 

@@ -98,7 +98,7 @@ def test_commands_about_all_keys(nodes):
     for node in nodes:
         assert scan_all(node) == scan_all(node, "COUNT", 1000) == sorted(node.call("KEYS", "*")) == keys
         assert node.call("RANDOMKEY") in keys
-    own = [connect(node).pipeline([("READONLY",), ("DBSIZE",)])[1] for node in nodes]
+    own = [connect(node).pipeline([("CLIENT", "CAPA", "node"), ("DBSIZE",)])[1] for node in nodes]
     assert min(own) > 0 and sum(own) == nodes[2].call("DBSIZE") == len(keys)
     nodes[1].call("FLUSHDB")
     assert nodes[0].call("RANDOMKEY") is None
@@ -117,7 +117,7 @@ def test_what_cannot_be_right_is_refused(nodes):
     for commands, error in [([("MSETNX", NEAR, 1, FAR, 1)], b"CROSSSLOT"), ([("BLPOP", NEAR, FAR, 0)], b"CROSSSLOT"),
                             ([("MULTI",), ("INCR", NEAR), ("INCR", FAR), ("EXEC",)], b"CROSSSLOT"),
                             ([("MULTI",), ("INCR", FAR), ("CLIENT", "ID"), ("EXEC",)], b"another node"),
-                            ([("MULTI",), ("FLUSHALL",), ("EXEC",)], b"EXECABORT"), ([("WAIT", 0, 0)], b"CLIENT DURABILITY"),
+                            ([("MULTI",), ("FLUSHALL",), ("EXEC",)], b"EXECABORT"),
                             ([("CLIENT", "TRACKING", "ON")], b"other nodes"), ([("@RESUME",)], b"unknown command"),
                             ([("CLIENT", "DURABILITY", "sync-fsync"), ("INCR", FAR)], b"NOREPLICAS")]:
         assert error in client.pipeline_raw([("DEL", FAR), *commands])[-1]

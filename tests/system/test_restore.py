@@ -266,10 +266,10 @@ def test_a_flush_is_undone(tmp_path):
             code, _, err = ctl("restore", url, "--at", moment, "-p", port, "--replace", "--yes")
             assert code == 5 and "no backup reaches" in err
         assert contents(c) == held
-    with start_cluster(1) as cluster:
+    with start_cluster(1, args=["--enable-debug-command", "yes"]) as cluster:
         cluster.wait_ok()
-        code, _, err = ctl("restore", url, "--at", before, "-p", cluster.nodes[0].port)
-        assert code == 5 and "database 0" in err and cluster.nodes[0].call("DBSIZE") == 0
+        restore(url, cluster.nodes[0], "--at", before)
+        assert contents(cluster.nodes[0].client()) == held
 
 
 def test_a_prefix_or_a_workspace_beside_live_data(tmp_path):
@@ -786,9 +786,8 @@ def test_live_data_and_whole_backups_are_not_given_up(tmp_path):
         whole = create(url, node)
         cluster.wait_ok()
         live = cluster.nodes[0]
-        for prefix, why in (("cart:", "outside database 0"), ("none:", "no key with that prefix")):
-            live.call("SET", prefix + "live", 1)
-            assert why in ctl("restore", url, "-p", live.port, "--prefix", prefix, "--replace", "--yes")[2] and live.call("EXISTS", prefix + "live")
+        live.call("SET", "none:live", 1)
+        assert "no key with that prefix" in ctl("restore", url, "-p", live.port, "--prefix", "none:", "--replace", "--yes")[2] and live.call("EXISTS", "none:live")
         c.call("FUNCTION", "LOAD", "REPLACE", LIBRARY.replace("42", "43"))
         c.call("WS", "QUOTA", workspace, "KEYS", 54321)
         done("restore", url, "-p", node.port, "--merge", "--yes")

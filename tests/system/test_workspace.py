@@ -359,12 +359,9 @@ def test_cluster_with_moving_slots_and_a_new_primary():
         assert [node.call("DBSIZE") for node in (first, second, replica)] == [0, 0, 0]
 
 
-def test_a_tenant_of_a_cluster_stays_in_database_0():
-    """A node of a cluster does not start with keys in another database."""
+def test_a_tenant_of_a_cluster_has_databases():
     with start_cluster(1) as cluster:
         cluster.wait_ok()
         c = cluster.nodes[0].client()
         c.pipeline([("WS", "AUTH", c.call("WS", "CREATE", "tenant")), ("SET", "k", 1)])
-        for words in [("MOVE", "k", 1), ("COPY", "k", "other", "DB", 1), ("EVAL", "return redis.call('MOVE', KEYS[1], 1)", 1, "k")]:
-            assert b"not allowed in cluster mode" in c.call_raw(*words)
-        assert "db1" not in cluster.nodes[0].text("INFO", "keyspace")
+        assert c.pipeline([("COPY", "k", "other", "DB", 1), ("MOVE", "k", 1), ("SELECT", 1), ("DBSIZE",)]) == [1, 1, b"OK", 2]

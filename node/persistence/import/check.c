@@ -25,13 +25,6 @@ static bool fits(struct rdb_file *f)
                        f->db, config.databases, f->db + 1);
 }
 
-static bool one_database(struct rdb_file *f)
-{
-    if (!config.cluster_enabled || f->db == 0) return true;
-    return rdb_fail_at(f->in, f->key_offset, RC_UNSUPPORTED,
-                       "a key in database %u: in cluster mode only database 0 exists", f->db);
-}
-
 static void add_name(struct buf *why, struct bytes name)
 {
     size_t shown = name.len < 80 ? name.len : 80;
@@ -69,7 +62,7 @@ enum rc import__check_keys(struct import_check *c, const char *path, uint64_t *e
         in_key = what == RDB_KEY;
         if (!tell(c, &file, &told)) rc = RC_CLOSED;
         if (rc != RC_OK) break;
-        if (in_key && (!fits(&f) || !one_database(&f) || !rdb_skip_value(&file.in, f.type))) break;
+        if (in_key && (!fits(&f) || !rdb_skip_value(&file.in, f.type))) break;
         in_key = false;
         what = rdb_next(&f);
     }

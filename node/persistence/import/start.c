@@ -82,8 +82,7 @@ bool import_run(struct io *io, const sigset_t *signals)
     uint64_t bytes = import__bytes();
     begin_progress(bytes);
     if (!mark(io, import__begin) || !load_step(NODE_IMPORTS, signals, "reading") ||
-        !load_step(NODE_FOLLOWS, signals, "reading") || !cluster_data_fits() ||
-        !mark(io, import__end))
+        !load_step(NODE_FOLLOWS, signals, "reading") || !mark(io, import__end))
         return false;
     load_tell(bytes);
     return true;

@@ -1,6 +1,7 @@
 /* node/replication/group/admit.c: decides, on the client's worker, which data requests a group
  * member accepts. A primary follows the control thread's orders (cluster/failover/orders.h). A
  * replica accepts what the client has allowed with READONLY. */
+#include "node/cluster/cluster.h"
 #include "node/cluster/group.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
@@ -20,13 +21,16 @@ struct access { /* Describes what a request accesses. For EXEC, this covers all 
     uint16_t slot; /* JOURNAL_SLOT_ALL if the request names no key. */
 };
 
-static uint16_t slot_of(struct worker *w, const struct request *rq)
+/* Returns the slot of the first key. Sets *several if another key has another. */
+static uint16_t slot_of(struct worker *w, const struct request *rq, bool *several)
 {
     if (rq->spec->keys.first == 0 && rq->spec->key_specs_count == 0) return JOURNAL_SLOT_ALL;
     struct arena_mark mark = arena_mark(&w->args);
     uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
-    bool has_keys = spec_key_positions(rq->spec, rq->argv, rq->argc, at) > 0;
-    uint16_t slot = has_keys ? slot_of_key(rq->argv[at[0]]) : JOURNAL_SLOT_ALL;
+    uint32_t keys = spec_key_positions(rq->spec, rq->argv, rq->argc, at);
+    uint16_t slot = keys > 0 ? slot_of_key(rq->argv[at[0]]) : JOURNAL_SLOT_ALL;
+    for (uint32_t i = 1; i < keys && !*several; i++)
+        *several = slot_of_key(rq->argv[at[i]]) != slot;
     arena_rewind(&w->args, mark);
     return slot;
 }
@@ -37,13 +41,15 @@ static void add_access(struct conn *c, const struct request *rq, void *ctx)
     const struct cmd_spec *spec = rq->spec;
     if (spec->flags & CMD_PUBSUB) return;
     bool script = spec->spread == SPREAD_SCRIPT;
-    bool one_key = spec->keys.first > 0 && spec->keys.last == spec->keys.first;
-    uint16_t slot = one_key ? rq->key.slot : slot_of(c->worker, rq);
+    bool one_key = spec->keys.first > 0 && spec->keys.last == spec->keys.first &&
+                   !(spec->flags & CMD_MOVABLE_KEYS);
+    uint16_t slot = one_key ? rq->key.slot : slot_of(c->worker, rq, &a->any_slot);
     if (slot == JOURNAL_SLOT_ALL && !script && !(spec->flags & (CMD_WRITE | CMD_READONLY))) return;
     a->data = true;
     a->writes |= (spec->flags & CMD_WRITE) ||
                  (script && (spec->flags & CMD_MAY_REPLICATE) && !script_says_no_writes(rq));
-    a->any_slot |= script || slot == JOURNAL_SLOT_ALL;
+    a->any_slot |= script || slot == JOURNAL_SLOT_ALL || spec->any_key != NULL ||
+                   (a->slot != JOURNAL_SLOT_ALL && a->slot != slot);
     if (slot != JOURNAL_SLOT_ALL) a->slot = slot;
 }
 
@@ -91,8 +97,9 @@ bool flow__redirect_blocked(struct conn *c)
     assert(worker_is_self(c->worker));
     struct worker *w = c->worker;
     if (!block_waits(c)) return false;
-    uint16_t slot = slot_of(w, block_request(c));
+    uint16_t slot = slot_of(w, block_request(c), &(bool){false});
     const struct slotmap_group *owner = slot < SLOT_COUNT ? slotmap_owner(w->map, slot) : NULL;
+    if (owner != NULL && owner->primary != w->map_me && cluster_proxy.takes_blocked(c)) return true;
     struct buf wire = {.tag = MEM_REPLY};
     struct reply reply = {.out = &wire, .proto = c->session.proto};
     if (owner != NULL && owner->primary != w->map_me)
@@ -119,6 +126,7 @@ static bool redirect(struct conn *c, const struct request *rq, uint16_t slot)
         dispatch_refuse(c, rq, "TRYAGAIN This replica is further behind than READONLY allows");
         return false;
     }
+    if (cluster_proxy.takes_request(c, rq)) return false;
     if ((c->flags & CONN_MULTI) && (rq->spec->traits & TRAIT_RUNS_MULTI)) multi_reset(c);
     struct reply reply = conn__reply_begin(c, &start);
     route_reply(ROUTE_MOVED, c->worker->map, slot, cluster_client_of(c), &reply);

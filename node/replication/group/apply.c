@@ -7,6 +7,7 @@
  * shards that it concerns. It keeps them for a slice of time, and applies whatever else their flows
  * contain meanwhile, so that many transactions share one hold and one transaction of the WALs. */
 #include "engines/search/loading.h"
+#include "node/cluster/cluster.h"
 #include "node/dispatch/ask.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/hold.h"
@@ -167,8 +168,10 @@ static void apply_record(struct shard *s, uint32_t flow, const struct journal_re
         u.log = (uint16_t)s->index;
         u.logs = (uint16_t)s->count;
     }
-    if (likely(rest.len == 0 && u.db == 0))
+    if (likely(rest.len == 0 && u.db < s->databases))
         run_record(s, &u);
+    else if (rest.len == 0)
+        damage("a database that this node lacks; raise `databases`", &(struct buf){.len = 0});
     else
         damage("a malformed record", &(struct buf){.len = 0});
 }
@@ -251,10 +254,11 @@ static void prefetch(const struct shard *s, const struct flow_group *groups, uin
     for (uint32_t i = 0; i < count; i++) {
         const struct journal_record_raw *u = &groups[i].first;
         struct bytes args = u->args, name;
-        if (flow__is_wide(u->engine, u->opcode, u->slot) ||
+        if (flow__is_wide(u->engine, u->opcode, u->slot) || u->db >= s->databases ||
             slot_shard(u->slot, s->count) != s->index || !journal_record_arg(&args, &name))
             continue;
-        keys[n] = (struct db_key){.name = name, .hash = hash_bytes(name), .slot = u->slot};
+        keys[n] =
+            (struct db_key){.name = name, .hash = hash_bytes(name), .slot = u->slot, .db = u->db};
         db_prefetch_slot(s->ks, &keys[n++]);
         __builtin_prefetch(&flows.slot_offset[u->slot], 1);
     }
@@ -378,16 +382,19 @@ static bool drop_keys(struct shard *s)
 {
     struct applier *a = &appliers[s->index];
     while (a->drop_slot < SLOT_COUNT && (!flow_slots_has(&flow_replica.plan.slots, a->drop_slot) ||
-                                         db_slot_count(s->ks, 0, (uint16_t)a->drop_slot) == 0))
+                                         cluster_slot_keys(s, (uint16_t)a->drop_slot) == 0))
         a->drop_slot++;
     if (a->drop_slot == SLOT_COUNT) return false;
     assert(flows.loading && flow_replica.plan.kind == FLOW_REPAIR);
     uint16_t slot = (uint16_t)a->drop_slot;
     struct buf names = {.tag = MEM_CLUSTER};
     if (db_scan_slot(a->drop_cursor) != slot) a->drop_cursor = db_scan_from_slot(slot);
-    a->drop_cursor = db_scan(s->ks, 0, a->drop_cursor, collect_key, &names);
+    uint8_t db = 0;
+    while (db_slot_count(s->ks, db, slot) == 0)
+        db++;
+    a->drop_cursor = db_scan(s->ks, db, a->drop_cursor, collect_key, &names);
     const struct journal_record_raw del = {
-        .opcode = OP_DEL, .slot = slot, .args = buf_bytes(&names)};
+        .opcode = OP_DEL, .slot = slot, .db = db, .args = buf_bytes(&names)};
     shard_tx_begin(s, 0, 0);
     if (names.len > 0) apply_record(s, slot_shard(slot, flows.count), &del);
     shard_tx_end(s);

@@ -1,6 +1,7 @@
 /* tests/sim/group/stubs.c: what node/replication/group and the shards call besides, and what needs no state of a node. */
 #include <stdlib.h>
 
+#include "node/cluster/cluster.h"
 #include "node/cluster/group.h"
 #include "node/cluster/handover.h"
 #include "node/config/config.h"
@@ -52,6 +53,7 @@ enum admission dispatch_refuse(struct conn *c, const struct request *rq, const c
 }
 void conn_reply_end(struct conn *c, const struct reply *r, size_t start) { r->out->len = start; }
 struct cluster_client cluster_client_of(const struct conn *c) { return (struct cluster_client){0}; }
+struct cluster_proxy cluster_proxy;
 
 /* Statistics, INFO, ROLE and WAIT. */
 void cluster_set_offset(uint64_t offset) {}
