@@ -79,8 +79,8 @@ def now():
 class Anywhere:
     """Follows redirects and outlasts failovers. A command whose connection is lost is sent again."""
 
-    def __init__(self, servers):
-        self.ports, self.clients, self.routes = [server.port for server in servers], {}, {}
+    def __init__(self, servers, not_now=(*NOT_NOW, b"READONLY", b"ASK", b"NOQUORUM", b"UNBLOCKED")):
+        self.ports, self.clients, self.routes, self.not_now = [server.port for server in servers], {}, {}, not_now
 
     def __enter__(self):
         return self
@@ -100,7 +100,7 @@ class Anywhere:
                 self.routes[route] = port
                 return reply
             except ReplyError as error:
-                if not error.text.startswith((*NOT_NOW, b"READONLY", b"ASK", b"NOQUORUM", b"UNBLOCKED")) or time.monotonic() > deadline:
+                if not error.text.startswith(self.not_now) or time.monotonic() > deadline:
                     raise
                 moved = error.text.startswith(b"MOVED")
                 self.routes[route] = int(error.text.rsplit(b":", 1)[1]) if moved else None

@@ -1,8 +1,12 @@
 """No old, empty or foreign copy wins: damaged disks in a group, and a second site that takes over and gives back."""
+import contextlib
+import itertools
 import os
 import pathlib
 import shutil
 import signal
+import threading
+import time
 
 import pytest
 
@@ -11,6 +15,7 @@ from moonlib.cluster import soon, start_cluster
 from moonlib.copies import Anywhere, Running, Writer, ctl, done, everything, move_slots
 from moonlib.groups import group_info, groups_of, hand_over, in_sync, set_mode
 from moonlib.released import LEVEL_2, released_binary
+from moonlib.resp import ReplyError
 from moonlib.server import free_port, start_moon
 
 
@@ -151,31 +156,89 @@ def test_moves_and_failovers_at_the_source_copy_nothing_again(tmp_path):
             assert there.call("ACL", "GETUSER", "clerk") is not None
 
 
-@pytest.mark.parametrize("trips", [1, pytest.param(10, marks=pytest.mark.full)])
+class Appender(threading.Thread):
+    """Appends rising numbers to the lists of a site, until that site is fenced or the block ends."""
+    LISTS = tuple(f"l{n}" for n in range(7))
+
+    def __init__(self, site):
+        super().__init__(daemon=True)
+        self.site, self.acknowledged, self.ends = site, [], False
+
+    def __enter__(self):
+        self.start()
+        return self
+
+    def __exit__(self, *_):
+        self.ends = True
+        self.join()
+
+    def run(self):
+        with Anywhere(self.site.nodes, not_now=(b"MOVED", b"TRYAGAIN")) as client, contextlib.suppress(ReplyError):
+            for key in itertools.takewhile(lambda _: not self.ends, itertools.cycle(self.LISTS)):
+                self.acknowledged.append((key, client.call("RPUSH", key, time.monotonic_ns())))
+                time.sleep(0.001)
+
+    def go_on(self):
+        goal = len(self.acknowledged) + 50
+        soon(lambda: len(self.acknowledged) >= goal)
+
+    def lengths(self):
+        return dict(self.acknowledged[:])
+
+
+def lists_of(site):
+    found = everything(site.nodes)
+    return {key: found.get(f"0/{key}", {}).get("value", []) for key in Appender.LISTS}
+
+
+def has_reached(site, lengths):
+    return all(len(values) >= lengths[key] for key, values in lists_of(site).items())
+
+
+def force_cutover(follower, appender, target):
+    """The import is cut off in silence, and returns after the cutover. Only what it had not yet sent may be missing."""
+    sent = appender.lengths()
+    soon(lambda: has_reached(target, sent))
+    follower.process.send_signal(signal.SIGSTOP)
+    appender.go_on()
+    done("import", "cutover", "--force", "-p", target.nodes[0].port)
+    promoted = lists_of(target)
+    follower.process.send_signal(signal.SIGCONT)
+    follower.process.wait(60)
+    assert lists_of(target) == promoted and has_reached(target, sent)
+    for key, values in lists_of(appender.site).items():
+        assert values[:len(promoted[key])] == promoted[key] != values
+
+
+@pytest.mark.parametrize("trips", [1, pytest.param(10, marks=[pytest.mark.full, pytest.mark.timeout(900)])])
 def test_over_to_the_second_site_and_back(trips, tmp_path):
     with start_cluster(primaries=2, appendonly="yes") as one, start_cluster(primaries=2, appendonly="yes") as two:
         option = "--replace"
         for trip in range(2 * trips):
             source, target = (one, two) if trip % 2 == 0 else (two, one)
-            forced = trip % 3 == 2
-            with follow(tmp_path, source.nodes[0], target.nodes[0], option), Writer(source.nodes, counters) as writer:
+            forced = trip % 3 == 1
+            with follow(tmp_path, source.nodes[0], target.nodes[0], option) as follower, Appender(source) as appender:
                 target.nodes[1].kill()
                 target.nodes[1].start()
                 for giver, taker in (source.primaries, source.primaries[::-1]):
                     move_slots(giver, taker, 0, 4000)
-                    writer.go_on()
-                with writer.at_rest():
-                    writer.ends = True
-                soon(lambda a=source, b=target: everything(a.nodes) == everything(b.nodes))
+                    appender.go_on()
                 soon(lambda b=target: ctl("import", "status", "-p", b.nodes[0].port)[0] == 0)
-                done("import", "cutover", "--force" if forced else "--compare-all", "-p", target.nodes[0].port)
-            for node in source.nodes:
-                node.kill()
-                node.start()
-            source.wait_ok()
-            assert forced or any("NOREPLICAS" in node.error("SET", "k", 1) for node in source.nodes)
+                if forced:
+                    force_cutover(follower, appender, target)
+                else:
+                    done("import", "cutover", "--compare-all", "-p", target.nodes[0].port)
+            promoted = everything(target.nodes)
+            for site in (source, target):
+                for node in site.nodes:
+                    node.kill()
+                    node.start()
+                site.wait_ok()
             assert ctl("import", f"redis://127.0.0.1:{source.nodes[0].port}", "-p", target.nodes[0].port, "--replace", "--yes")[0] == 5
-            assert everything(source.nodes) == everything(target.nodes)
+            assert everything(target.nodes) == promoted
+            if not forced:
+                assert any("NOREPLICAS" in node.error("SET", "k", 1) for node in source.nodes)
+                assert everything(source.nodes) == promoted and has_reached(target, appender.lengths())
             option = "--replace-live" if forced else "--replace"
 
 
