@@ -1,7 +1,12 @@
 /* engines/vset/fields.h: the index of a set's attributes. It lives on the set's shard and changes with each write.
  *
- * Each top-level field has one B+ tree, whose entries pair a key with an element's number. A key abbreviates a value: numbers
- * keep their order, and strings are hashed. So the index names more elements than a filter lets pass, but never fewer. */
+ * Each top-level field has one B+ tree, whose entries pair a key with an element's number. A key
+ * abbreviates a value: numbers
+ * keep their order, and strings are hashed. So the index names more elements than a filter lets
+ * pass, but never fewer.
+ *
+ * The index is always kept, because Redis has no command that declares one. Building it at the
+ * first query would make that query slow, and would let a read raise the memory past a quota. */
 #ifndef MOON_VSET_FIELDS_H
 #define MOON_VSET_FIELDS_H
 

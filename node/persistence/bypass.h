@@ -4,7 +4,10 @@
  * If one record of the checkpoint creates a key and no other record names it, that record is the
  * key's final value. A first pass over the WAL finds such keys. The replay then writes them in RDB
  * form into memory, and the dump sends those bytes before the keyspace. Commands do not see these
- * keys, and only one dump has them, so a node that serves clients must not use this. */
+ * keys, and only one dump has them, so a node that serves clients must not use this.
+ *
+ * A later record that may change keys without naming them, such as a flush or a swap, turns the
+ * bypass off for its shard. */
 #ifndef MOON_NODE_PERSISTENCE_BYPASS_H
 #define MOON_NODE_PERSISTENCE_BYPASS_H
 

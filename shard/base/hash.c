@@ -3,7 +3,10 @@
  * as 2-4 on keys of 8 to 32 bytes.
  *
  * Most keys have at most 32 bytes. For those, x86-64 computes a CBC-MAC with all ten rounds of
- * AES, which is a keyed pseudorandom function too and takes a fifth of the instructions. */
+ * AES, which is a keyed pseudorandom function too and takes a fifth of the instructions.
+ *
+ * Clients choose the keys, so the faster hashes with one or two AES rounds are not safe enough.
+ * Above two blocks, the latency of the chained rounds outweighs the instructions saved. */
 #include "shard/base/hash.h"
 #include "shard/base/codec.h"
 

@@ -14,7 +14,10 @@
  * goes on from that place, once the waste has grown again.
  *
  * Some waste is out of reach, such as that of search indexes. So after cycles that moved little,
- * the shard backs off exponentially until the waste grows. */
+ * the shard backs off exponentially until the waste grows.
+ *
+ * The sweep comes before the lap because keys are walked in hash order, which empties no run before
+ * the lap ends. A heavily written cache makes holes faster than that. */
 #include "shard/exec/compaction.h"
 
 #include "shard/base/budget.h"

@@ -6,7 +6,10 @@
  * victim's neighbours are therefore as useless as it is, and evicting them next frees whole pages.
  *
  * If nearly all of a slab run goes, the run takes no new records meanwhile, and the few keys that
- * stay are then moved out with their values. */
+ * stay are then moved out with their values.
+ *
+ * Victims are therefore correlated, under the random policies too. A back pointer in each value
+ * would spare compaction its scan, but would push values of 4 KiB into the next size class. */
 #include "shard/exec/neighbours.h"
 
 #include "shard/base/compact.h"

@@ -2,7 +2,11 @@
  *
  * Plain words become one phrase, which is the fastest. With a pattern, an OR, a phrase or a group
  * among its terms, the AND is evaluated as usual, and the positions of its terms are then compared
- * in the documents that it has found. That happens on the shard's thread. */
+ * in the documents that it has found. That happens on the shard's thread.
+ *
+ * A phrase keeps a decoded block for each word that may appear in it, which a pattern of a million
+ * words cannot afford. Checking afterwards also leaves scores and pruning unchanged, at the cost of
+ * reading the posting lists twice. */
 #ifndef MOON_SEARCH_QUERY_PROXIMITY_H
 #define MOON_SEARCH_QUERY_PROXIMITY_H
 

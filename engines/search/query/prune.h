@@ -1,5 +1,9 @@
 /* Spares a query work, on the shard. Block-max pruning finds the documents of a window that can still
- * enter the best hits, before their postings are read (ADR 151). An AND begins with its rarest part. */
+ * enter the best hits, before their postings are read. An AND begins with its rarest part.
+ *
+ * Pruning yields a mask, which fits every tree of AND, OR and NOT. WAND would need a second
+ * evaluator that moves cursors. The remaining scores are added in the usual order, so the hits are
+ * the same to the bit. */
 #ifndef MOON_SEARCH_QUERY_PRUNE_H
 #define MOON_SEARCH_QUERY_PRUNE_H
 

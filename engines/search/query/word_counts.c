@@ -1,6 +1,7 @@
 /* Counts the documents that have the words of a query. Each shard counts its own in slices, and
  * the thread that asked adds them up, so that scores are the same on all shards. A pattern that
- * fits very many words gets no counts, and all its words are then equally rare (ADR 150). */
+ * fits very many words gets no counts, and all its words are then equally rare. Exact counts would
+ * send megabytes of words to the coordinator and back in one step. */
 #include "engines/search/query/word_counts.h"
 
 #define RATED_WORDS_MAX 4096u
