@@ -88,6 +88,7 @@ struct bus_events {
 /* A shared key. In the hello, both ends of a link prove that they know it. */
 struct bus_secret {
     bool is_set;
+    bool is_of_hash; /* A dialler must also show the password (vault.h). */
     uint8_t key[32];
 };
 /* Derives a key; an empty password gives a key that is not set. */
@@ -100,6 +101,7 @@ struct bus_secret bus_secret_of(struct bytes password);
 struct bus_keys {
     uint32_t count; /* At least 1. */
     struct bus_secret at[BUS_KEYS_MAX];
+    struct bus_vault *vault; /* Borrowed, or NULL. */
 };
 
 struct bus_opts {

@@ -17,9 +17,11 @@
 #include <stdio.h>
 
 #include "cluster/bus/bulk.h"
+#include "cluster/bus/vault.h"
 #include "shard/base/assert.h"
 #include "shard/rt/cipher.h"
 
+#define SHORT_ADDRESS_BYTES 80u /* Beside a longer one, a hello has less room for passwords. */
 #define OR_PASSWORD ", or its password or cluster secret differs"
 
 /* ---- Answering nonces, which proves knowledge of a key. */
@@ -48,18 +50,33 @@ static struct bus_nonce answer_to(const struct bus_secret *secret, struct bus_no
 struct answers {
     struct bus_nonce at[BUS_PROOFS_MAX];
     uint32_t count;
+    /* Of a hello that has come: the nonces of both sides, and the sealed passwords. */
+    struct bus_nonce salt[2];
+    uint8_t sealed[BUS_SEALED_BYTES];
+    size_t sealed_bytes;
+    bool has_only_hash;
 };
+
+static bool shows_password(const struct bus_keys *keys, const struct bus_secret *key,
+                           struct answers *a)
+{
+    a->has_only_hash = !bus_vault_open(keys->vault, key, bytes_view(a->salt, sizeof a->salt),
+                                       bytes_view(a->sealed, a->sealed_bytes));
+    return !a->has_only_hash;
+}
 
 /* Returns our first key for which one of the answers is right, or NULL. The comparison need not
  * take constant time, because each nonce allows only one attempt. */
-static const struct bus_secret *key_of(const struct bus_talk *t, const struct answers *a,
-                                       uint8_t type)
+static const struct bus_secret *key_of(const struct bus_talk *t, struct answers *a, uint8_t type)
 {
     const struct bus_keys *keys = &t->self->keys;
     for (uint32_t k = 0; k == 0 || k < keys->count; k++) {
         struct bus_nonce right = answer_to(&keys->at[k], t->nonce, type, t->node.id);
+        bool needs_password = type == BUS_HELLO && keys->at[k].is_of_hash, is_right = false;
         for (uint32_t i = 0; i < a->count; i++)
-            if (memcmp(&a->at[i], &right, sizeof right) == 0) return &keys->at[k];
+            is_right |= memcmp(&a->at[i], &right, sizeof right) == 0;
+        if (is_right && (!needs_password || shows_password(keys, &keys->at[k], a)))
+            return &keys->at[k];
     }
     return NULL;
 }
@@ -76,6 +93,10 @@ static struct answers own_answers(const struct bus_self *self, const struct bus_
 static bool take_answers(struct answers *a, const struct bus_hello *h)
 {
     if (h->proofs.len % sizeof *a->at != 0 || h->proofs.len >= sizeof a->at) return false;
+    if (h->passwords.len > sizeof a->sealed) return false;
+    a->salt[1] = h->nonce;
+    a->sealed_bytes = h->passwords.len;
+    if (h->passwords.len > 0) memcpy(a->sealed, h->passwords.data, h->passwords.len);
     a->at[0] = h->answer;
     a->count = 1 + (uint32_t)(h->proofs.len / sizeof *a->at);
     if (h->proofs.len > 0) memcpy(a->at + 1, h->proofs.data, h->proofs.len);
@@ -310,9 +331,15 @@ static bool on_challenge(struct feed *f, struct bytes body)
                        c.version_min, c.version_max, self->version_min, self->version_max);
         return refuse(f, BUS_REFUSED_VERSION, t->why);
     }
-    const struct answers a = own_answers(self, &c);
+    struct answers a = own_answers(self, &c);
+    const struct bus_nonce salt[] = {c.nonce, t->nonce};
+    size_t room =
+        strlen(self->address) <= SHORT_ADDRESS_BYTES ? BUS_SEALED_BYTES : BUS_SEALED_BYTES / 2;
+    if (c.version_max >= 3 && self->version_max >= 3)
+        a.sealed_bytes = bus_vault_seal(&self->keys, bytes_view(salt, sizeof salt), room, a.sealed);
     const struct bus_hello hello = {.answer = a.at[0],
                                     .proofs = bytes_view(a.at + 1, (a.count - 1) * sizeof *a.at),
+                                    .passwords = bytes_view(a.sealed, a.sealed_bytes),
                                     .nonce = t->nonce,
                                     .version_min = self->version_min,
                                     .version_max = self->version_max,
@@ -350,7 +377,7 @@ static bool on_hello(struct feed *f, struct bytes body)
     const struct bus_self *self = t->self;
     struct wire_pool pool;
     struct bus_hello h;
-    struct answers answers;
+    struct answers answers = {.salt = {t->nonce}};
     const char *why = NULL;
     wire_pool_init(&pool); /* h.address points into the pool. */
     bool good =
@@ -365,6 +392,10 @@ static bool on_hello(struct feed *f, struct bytes body)
     wire_pool_free(&pool);
     if (!good) return unreadable(f);
     const struct bus_secret *key = key_of(t, &answers, BUS_HELLO);
+    if (key == NULL && answers.has_only_hash)
+        return reject(f, BUS_REFUSED_REPLAY,
+                      "the dialling node knows only the hash of the password: log in there with "
+                      "it, or set masterauth");
     if (key == NULL)
         return reject(f, BUS_REFUSED_REPLAY,
                       "its hello answers the challenge of another connection" OR_PASSWORD);

@@ -7,7 +7,8 @@
 #include "cluster/bus/frame.h"
 
 #define BUS_VERSION_MIN 1u /* The oldest protocol version that this program speaks. */
-#define BUS_VERSION_MAX 2u /* Version 2 lets a hello carry proofs for several keys. */
+/* Version 2 lets a hello carry proofs for several keys, and version 3 passwords. */
+#define BUS_VERSION_MAX 3u
 #define BUS_NONCE_BYTES 16u
 #define BUS_KIND_CONTROL 0u
 
@@ -46,7 +47,7 @@ struct bus_hello {
     uint64_t incarnation, meta_version;
     struct bytes address;
     bool meet;
-    struct bytes proofs;
+    struct bytes proofs, passwords;
 };
 struct bus_hello_ok {
     struct bus_nonce answer;

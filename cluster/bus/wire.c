@@ -25,7 +25,8 @@ TABLE(bus_hello, hello,
       U64(bus_hello, meta_version),
       BYTES(bus_hello, address),
       BOOL(bus_hello, meet),
-      BYTES(bus_hello, proofs));
+      BYTES(bus_hello, proofs),
+      BYTES(bus_hello, passwords));
 TABLE(bus_hello_ok, hello_ok,
       FIXED(bus_hello_ok, answer),
       U32(bus_hello_ok, version),

@@ -105,6 +105,8 @@ void acl_remove_user(struct bytes name);
 /* Reports the password hashes of the users who may run CLUSTER MEET, the default user first. An
  * empty hash stands for a user who needs no password. */
 void acl_each_admin_password(void (*told)(void *ctx, struct bytes hash), void *ctx);
+/* The passwords of those users that this node has seen in a rule or at a login. */
+extern struct bus_vault acl_vault;
 extern _Atomic uint32_t acl_file_uses; /* Counts the uses of aclfile by ACL SAVE and ACL LOAD. */
 
 /* ---- Loading the users at startup, and the ACL settings */

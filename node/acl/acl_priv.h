@@ -113,6 +113,8 @@ bool user__apply_all(struct acl_user *u, const struct bytes *words, uint32_t n, 
 /* Returns why the name is invalid, or NULL. */
 const char *user__refuse_name(struct bytes name);
 bool user__may_log_in_by_hash(const struct acl_user *u, const char *sum);
+/* Keeps the password for the bus, if the user may run CLUSTER MEET (share.c). */
+void user__note_password(const struct acl_user *u, struct bytes password);
 bool user__may_log_in(const struct acl_user *u, struct bytes password);
 /* Prints "on ...", without the selectors. */
 void user__print_own(const struct acl_user *u, struct buf *out);

@@ -1,8 +1,10 @@
 /* node/acl/share.c: converts users to and from the lists of words that node/catalog stores: the
  * name, the user's own rules joined by blanks, and then one word for each selector. Runs on
  * worker 0, or before the workers start. */
+#include "cluster/bus/vault.h"
 #include "node/acl/acl_priv.h"
 #include "node/commands.h"
+#include "node/config/config.h"
 
 static void tell(const struct acl_user *u, acl_told *told, void *ctx)
 {
@@ -130,14 +132,32 @@ void acl_remove_user(struct bytes name)
     if (!bytes_equal(name, BYTES_LIT("default"))) (void)acl__remove(name);
 }
 
+struct bus_vault acl_vault = {.lock = PTHREAD_MUTEX_INITIALIZER};
+
+static const struct cmd_spec *find_meet(void)
+{
+    return commands_find_sub(commands_by_own_name("cluster"), BYTES_LIT("meet"));
+}
+
+static bool is_admin(const struct acl_user *u, const struct cmd_spec *meet)
+{
+    bool may = false;
+    for (const struct acl_rights *r = &u->rights; r != NULL; r = r->next)
+        may |= rights__may_command(r, meet);
+    return may && u->on && u->workspace.len == 0;
+}
+
+void user__note_password(const struct acl_user *u, struct bytes password)
+{
+    if (config.cluster_enabled && !u->no_password && is_admin(u, find_meet()))
+        bus_vault_note(&acl_vault, password);
+}
+
 static void tell_passwords(const struct acl_user *u, const struct cmd_spec *meet,
                            void (*told)(void *ctx, struct bytes hash), void *ctx)
 {
     const struct acl_item *i;
-    bool may = false;
-    for (const struct acl_rights *r = &u->rights; r != NULL; r = r->next)
-        may |= rights__may_command(r, meet);
-    if (!may || !u->on || u->workspace.len > 0) return;
+    if (!is_admin(u, meet)) return;
     if (u->no_password) told(ctx, BYTES_LIT(""));
     for (size_t at = 0; (i = list__next(&u->passwords, &at)) != NULL;)
         told(ctx, item_text(i));
@@ -145,8 +165,7 @@ static void tell_passwords(const struct acl_user *u, const struct cmd_spec *meet
 
 void acl_each_admin_password(void (*told)(void *ctx, struct bytes hash), void *ctx)
 {
-    const struct cmd_spec *meet =
-        commands_find_sub(commands_by_own_name("cluster"), BYTES_LIT("meet"));
+    const struct cmd_spec *meet = find_meet();
     tell_passwords(users__by_id(ACL_DEFAULT), meet, told, ctx);
     for (uint32_t i = 0; i < acl__users.count; i++)
         if (acl__users.at[i]->id != ACL_DEFAULT) tell_passwords(acl__users.at[i], meet, told, ctx);

@@ -236,6 +236,9 @@ bool user__apply_all(struct acl_user *u, const struct bytes *words, uint32_t n, 
         if (error != NULL) say_wrong(where, buf_bytes(&rule), error, why_out);
     }
     buf_free(&rule);
+    for (uint32_t i = 0; why_out->len == said && i < n; i++)
+        if (words[i].len > 0 && words[i].data[0] == '>')
+            user__note_password(u, bytes_view(words[i].data + 1, words[i].len - 1));
     if (why_out->len == said && count_rules(u) > USER_RULES_MAX) buf_addf(why_out, TOO_MANY_RULES);
     return why_out->len == said;
 }

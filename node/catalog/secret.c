@@ -3,8 +3,9 @@
  *
  * Members use the cluster secret, which is in the Raft log, so password changes do not affect
  * them. A joining node proves that it has the password of a user who may run CLUSTER MEET, or
- * the same masterauth. If such a user needs no password and there is no masterauth, any node may
+ * the same masterauth. The hash of that password is not enough (cluster/bus/vault.h). If such a user needs no password and there is no masterauth, any node may
  * join. */
+#include "cluster/bus/vault.h"
 #include "node/acl/acl.h"
 #include "node/catalog/catalog_priv.h"
 #include "node/cluster/bus.h"
@@ -56,7 +57,7 @@ static void add_admin(void *admins, struct bytes hash)
     struct admins *a = admins;
     a->is_open |= hash.len == 0;
     a->has_password |= bytes_equal(hash, bytes_view(a->password_hash, SHA256_TEXT));
-    if (hash.len > 0 && a->keys.count < BUS_KEYS_MAX) add_key(&a->keys, bus_secret_of(hash));
+    if (hash.len > 0 && a->keys.count < BUS_KEYS_MAX) add_key(&a->keys, bus_secret_of_hash(hash));
 }
 
 static void add_secrets(const struct defs *list, struct bus_keys *out)
@@ -85,7 +86,10 @@ static void add_all(const struct defs *list, struct bus_keys *out)
         add_key(out, bus_secret_of(BYTES_LIT("")));
     add_secrets(list, out);
     sha256_text(shared, hash);
-    if (shared.len > 0) add_key(out, bus_secret_of(bytes_view(hash, sizeof hash)));
+    if (shared.len > 0) add_key(out, bus_secret_of_hash(bytes_view(hash, sizeof hash)));
+    bus_vault_note(&acl_vault, password);
+    bus_vault_note(&acl_vault, shared);
+    out->vault = &acl_vault;
     for (uint32_t i = 0; i < admins.keys.count; i++)
         add_key(out, admins.keys.at[i]);
 }

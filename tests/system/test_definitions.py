@@ -2,6 +2,7 @@
 import contextlib
 import functools
 import itertools
+import hashlib
 import json
 import os
 import random
@@ -475,6 +476,22 @@ def test_a_cluster_that_is_locked_by_users_admits_no_stranger(tmp_path):
         (tmp_path / "0.acl").write_text(users.replace("reader", "writer"))
         member.call("ACL", "LOAD")
         assert friend.call("ACL", "USERS") == [b"default", b"ops", b"writer"]
+
+
+def test_the_hash_of_a_password_admits_no_node(tmp_path):
+    users = tmp_path / "hashes.acl"
+    users.write_text(f"user default off\nuser ops on #{hashlib.sha256(b'right').hexdigest()} ~* &* +@all\nuser guest on nopass ~* +@all -cluster|meet\n")
+    stolen = tmp_path / "stolen.acl"
+    stolen.write_text(users.read_text() + "user thief on >own ~* &* +@all\n")
+    with Cluster() as cluster:
+        first = cluster.start_node(args=["--aclfile", users], login=("ops", "right"))
+        second, third = (cluster.start_node(args=["--aclfile", users], login=("guest", "")) for _ in range(2))
+        thief = cluster.start_node(args=["--aclfile", stolen], login=("thief", "own"))
+        assert "knows only the hash" in thief.error("CLUSTER", "MEET", "127.0.0.1", first.port)
+        for invited in (second, third):
+            first.call("CLUSTER", "MEET", "127.0.0.1", invited.port)
+        soon(lambda: all(len(node.view()) == 3 for node in (first, second, third)))
+        assert "knows only the hash" in thief.error("CLUSTER", "MEET", "127.0.0.1", third.port)
 
 
 def test_passwords_and_the_secret_rotate_while_a_node_is_down():

@@ -12,6 +12,9 @@
 
 #include <cmocka.h>
 
+#include "cluster/bus/vault.h"
+#include "shard/base/sha.h"
+
 #define FIXTURE "tests/fixtures/bus-v1/"
 
 static const struct bus_self acceptor_self = {.cluster = {"cluster-of-test"},
@@ -173,7 +176,9 @@ static void test_a_hello_of_version_2(void **state)
     for (size_t i = 0; i < COUNT_OF(selves); i++) {
         selves[i].version_max = 2;
         selves[i].keys = (struct bus_keys){
-            2, {bus_secret_of(bytes_of(selves[i].address)), bus_secret_of(bytes_of("common"))}};
+            2,
+            {bus_secret_of(bytes_of(selves[i].address)), bus_secret_of(bytes_of("common"))},
+            NULL};
     }
     bus_talk_accept(&a, &selves[0], acceptor_nonce, &challenge);
     bus_talk_dial(&d, &selves[1], dialler_nonce, acceptor_self.node, false);
@@ -190,6 +195,51 @@ static void test_a_hello_of_version_2(void **state)
     buf_free(&challenge);
     buf_free(&hello);
     buf_free(&told);
+    buf_free(&golden);
+}
+
+/* Both have only the hash of a password as their key. */
+static enum bus_phase meet_by_hash(const char *seen, struct bus_vault *acceptors, struct buf *hello)
+{
+    struct bus_self selves[] = {acceptor_self, dialler_self};
+    struct bus_vault diallers = {.lock = PTHREAD_MUTEX_INITIALIZER};
+    struct buf challenge = {.tag = MEM_TEST}, told = {.tag = MEM_TEST};
+    struct bus_talk a, d;
+    char hash[SHA256_TEXT];
+    sha256_text(BYTES_LIT("sesame"), hash);
+    bus_vault_note(&diallers, bytes_of(seen));
+    for (size_t i = 0; i < COUNT_OF(selves); i++) {
+        selves[i].version_max = 3;
+        selves[i].keys = (struct bus_keys){
+            1, {bus_secret_of_hash(bytes_view(hash, sizeof hash))}, i == 0 ? acceptors : &diallers};
+    }
+    bus_talk_accept(&a, &selves[0], acceptor_nonce, &challenge);
+    bus_talk_dial(&d, &selves[1], dialler_nonce, acceptor_self.node, false);
+    hello->len = 0;
+    hear(&d, buf_bytes(&challenge), hello, &told);
+    hear(&a, buf_bytes(hello), &challenge, &told);
+    enum bus_phase phase = a.phase;
+    bus_talk_free(&a);
+    bus_talk_free(&d);
+    buf_free(&challenge);
+    buf_free(&told);
+    return phase;
+}
+
+static void test_a_hello_of_version_3(void **state)
+{
+    (void)state;
+    struct bus_vault vault = {.lock = PTHREAD_MUTEX_INITIALIZER};
+    struct buf hello = {.tag = MEM_TEST}, golden;
+    assert_int_equal(meet_by_hash("another", &vault, &hello), BUS_OVER);
+    assert_int_equal(meet_by_hash("sesame", &vault, &hello), BUS_UP);
+    assert_int_equal(vault.count, 1);
+    assert_null(memmem(hello.data, hello.len, "sesame", 6));
+    if (getenv("BUS_FIXTURE_OUT") != NULL)
+        store(getenv("BUS_FIXTURE_OUT"), "hello-3", buf_bytes(&hello));
+    load("tests/fixtures/bus-v3/hello-3", &golden);
+    assert_true(bytes_equal(buf_bytes(&golden), buf_bytes(&hello)));
+    buf_free(&hello);
     buf_free(&golden);
 }
 
@@ -272,9 +322,8 @@ static void test_what_a_rejection_says(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_what_is_said),
-        cmocka_unit_test(test_a_hello_of_version_2),
-        cmocka_unit_test(test_what_a_rejection_says),
+        cmocka_unit_test(test_what_is_said),         cmocka_unit_test(test_a_hello_of_version_2),
+        cmocka_unit_test(test_a_hello_of_version_3), cmocka_unit_test(test_what_a_rejection_says),
         cmocka_unit_test(test_what_is_understood),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
