@@ -40,12 +40,15 @@ uint32_t aggregator_work(uint8_t kind)
 static inline void count_value(struct summary *s, double value, bool spread)
 {
     if (s->count++ == 0) s->min = s->max = s->first = s->last = value;
+    /* The running mean takes over from a sum that overflows. */
+    if (unlikely(isinf(s->sum + value)) && !isinf(s->sum))
+        s->mean = s->sum / (double)(s->count - 1);
     s->sum += value;
     s->min = value < s->min ? value : s->min;
     s->max = value > s->max ? value : s->max;
-    if (!spread) return;
-    double distance = value - s->mean;
-    s->mean += distance / (double)s->count;
+    if (!spread && likely(!isinf(s->sum))) return;
+    double distance = value - s->mean, count = (double)s->count;
+    s->mean += likely(!isinf(distance)) ? distance / count : value / count - s->mean / count;
     s->squares += distance * (value - s->mean);
 }
 
@@ -90,6 +93,11 @@ static uint32_t add_plain_until(struct summary *s, const struct sample *samples,
         sum += newest = value;
         min = value < min ? value : min;
         max = value > max ? value : max;
+    }
+    if (unlikely(isinf(sum))) {
+        for (uint32_t k = 0; k < i; k++)
+            add_sample(s, samples[k], 0);
+        return i;
     }
     s->count += i - nans;
     s->nans += nans;
@@ -152,7 +160,7 @@ double summary_value(const struct summary *s, uint8_t kind)
     case AGG_MAX:
         return s->max;
     case AGG_AVG:
-        return s->sum / count;
+        return isinf(s->sum) ? s->mean : s->sum / count;
     case AGG_FIRST:
         return s->first;
     case AGG_RANGE:

@@ -18,4 +18,7 @@ cmd_run_conn ts_mget, ts_mrange, ts_mrevrange, ts_queryindex, ts_querylabels;
 /* query_answer.c */
 bool ts_answer(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 
+/* Tells whether the user of a query by labels may read a series. The node supplies it. */
+extern bool (*ts_caller_may_read)(const struct call *c, struct bytes scope, struct bytes name);
+
 #endif

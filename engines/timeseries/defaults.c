@@ -78,6 +78,8 @@ static bool parse_time(struct bytes word, int64_t *ms_out)
 {
     static const char units[] = {'m', 's', 'M', 'h', 'd'};
     static const int64_t unit_ms[] = {1, 1000, 60000, 3600000, 86400000};
+    *ms_out = 0;
+    if (bytes_is(word, "0")) return true;
     const char *unit = word.len > 1 ? memchr(units, word.data[word.len - 1], sizeof units) : NULL;
     return unit != NULL && num_parse_i64(bytes_view(word.data, word.len - 1), ms_out) &&
            *ms_out >= 0 && !__builtin_mul_overflow(*ms_out, unit_ms[unit - units], ms_out);
@@ -127,6 +129,9 @@ const char *defaults_refusal(struct exec *x, struct bytes key, struct bytes labe
             links_reach(x, key, other) == LINK_CROSSES_SLOTS ? ERR_TSDB
                 "in a cluster ts-compaction-policy needs a {hash tag} in the key of a new series"
                                                              : refusal_to_reach(x, key, other);
+        if (error == NULL && !links_user_has(x, other))
+            return "NOPERM TSDB: ts-compaction-policy makes keys that this user may not read and "
+                   "write";
     }
     return error;
 }

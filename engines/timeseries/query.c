@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 #include "engines/timeseries/commands.h"
+#include "shard/base/scope.h"
 
 #define ERR_MALFORMED ERR_TSDB "another node gave an answer that this version cannot read"
 
@@ -49,14 +50,31 @@ static void gather_part(struct gathered *g, const struct query *q, struct bytes 
     }
 }
 
-/* A scan may meet a series twice. */
-static void reply_found(struct reply *reply, const struct query *q, const struct buf *found)
+bool (*ts_caller_may_read)(const struct call *c, struct bytes scope, struct bytes name);
+
+static bool may_read(const struct call *c, struct bytes key)
 {
+    return ts_caller_may_read == NULL || c->conn == NULL ||
+           ts_caller_may_read(c, scope_of(key), scope_strip(key));
+}
+
+/* A scan may meet a series twice. Lists of keys and of labels leave out what the user may not read. Samples are all or nothing. */
+static void reply_found(const struct call *c, const struct query *q, const struct buf *found)
+{
+    struct reply *reply = c->reply;
     struct found *all = (void *)found->data;
     size_t count = found->len / sizeof *all, distinct = 0;
     if (count > 0) qsort(all, count, sizeof *all, bytes_order);
-    for (size_t i = 0; i < count; i++)
-        if (i == 0 || !bytes_equal(all[i].key, all[distinct - 1].key)) all[distinct++] = all[i];
+    for (size_t i = 0; i < count; i++) {
+        if (distinct > 0 && bytes_equal(all[i].key, all[distinct - 1].key)) continue;
+        if (may_read(c, all[i].key)) {
+            all[distinct++] = all[i];
+        } else if (q->kind < QUERY_KEYS) {
+            reply_error(reply, "NOPERM TSDB: current user doesn't have read permission to one or "
+                               "more keys that match the specified filter");
+            return;
+        }
+    }
     reply->start = reply->muted ? 0 : reply->out->len;
     reply->may_refuse = true;
     query_reply(reply, q, all, distinct);
@@ -84,7 +102,7 @@ static void join(struct call *c, void *arg, const struct bytes *parts, uint32_t 
     } else if (g.error.len > 0) {
         reply_errorf(c->reply, "%.*s", (int)g.error.len, (const char *)g.error.data);
     } else {
-        reply_found(c->reply, &q, &g.found);
+        reply_found(c, &q, &g.found);
     }
     buf_free(&g.found);
     buf_free(&g.passed_on);

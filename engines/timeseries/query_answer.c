@@ -8,6 +8,7 @@
 #include "shard/base/clock.h"
 #include "shard/base/scope.h"
 #include "shard/exec/engines.h"
+#include "shard/exec/shard.h"
 #include "shard/types/cold.h"
 
 struct latest {
@@ -121,6 +122,13 @@ static bool find_latest(struct job *j, const struct series *s, struct sample *ou
 
 /* ---- series */
 
+static void count_use(const struct job *j, struct bytes key)
+{
+    struct shard *shard = (struct shard *)(uintptr_t)engine_shard(j->state->host);
+    struct record *r = (struct record *)(uintptr_t)peek(j, key);
+    if (r != NULL) db_touch_read(r, engine_now_ms(j->state->host), &shard->rng);
+}
+
 static void add_series(struct job *j, const struct series *s)
 {
     const struct query *q = &j->query;
@@ -130,6 +138,7 @@ static void add_series(struct job *j, const struct series *s)
         q->with_labels || q->selected != NULL || q->label != NULL || q->kind == QUERY_LABELS;
     if (q->range.latest && s->has_source && !find_latest(j, s, &latest)) return;
     if (!make_room(j, s->key.len + s->labels.len)) return;
+    if (q->kind < QUERY_KEYS && unlikely(db_stamps.mode != DB_STAMP_NONE)) count_use(j, s->key);
     size_t begun = op_begin(out, QUERY_SERIES);
     payload_add_text(out, s->key);
     payload_add_text(out, needs_labels ? s->labels : NO_BYTES);

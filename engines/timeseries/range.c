@@ -2,6 +2,7 @@
 #include "engines/timeseries/range.h"
 
 #include <math.h>
+#include <stdio.h>
 
 #define EMPTY_BUCKETS_MAX 1000000u
 
@@ -180,11 +181,11 @@ static bool span_of_buckets(struct run *run, int64_t *first_out, int64_t *last_o
     *last_out = bucket_of(b, run->to);
     if (!run->range->with_empty) return true;
     const struct sample *s = cursor_from(&run->cursor, 0);
-    if (s == NULL) return false;
+    if (s == NULL || s->time > run->to) return false;
     *first_out = bucket_of(b, s->time > run->from ? s->time : run->from);
     s = cursor_until(&run->cursor, INT64_MAX);
     *last_out = bucket_of(b, s->time < run->to ? s->time : run->to);
-    return *first_out <= *last_out;
+    return s->time >= run->from;
 }
 
 static const char *add_buckets(struct run *run)
@@ -267,6 +268,17 @@ static char *put_short_decimal(char *at, double value)
     return at;
 }
 
+/* As in Redis, a value of a usual size has no exponent. */
+static char *put_decimal(char *at, double value)
+{
+    size_t len = num_format_double(at, value);
+    const char *e = memchr(at, 'e', len), *point = memchr(at, '.', len);
+    if (e == NULL || point == NULL || !(fabs(value) >= 1 && fabs(value) < 1e15)) return at + len;
+    int64_t exponent;
+    if (!num_parse_i64(bytes_view(e + 2, (size_t)(at + len - e - 2)), &exponent)) return at + len;
+    return at + snprintf(at, NUM_DOUBLE_TEXT_MAX, "%.*f", (int)(e - point - 1 - exponent), value);
+}
+
 static char *put_value(char *at, double value, uint8_t proto)
 {
     *at++ = proto == 2 ? '+' : ',';
@@ -276,7 +288,7 @@ static char *put_value(char *at, double value, uint8_t proto)
     else if (unlikely(isnan(value)))
         at = put_text(at, proto == 2 ? "NaN" : "nan");
     else
-        at += num_format_double(at, value);
+        at = put_decimal(at, value);
     return put_text(at, "\r\n");
 }
 

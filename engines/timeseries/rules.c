@@ -4,6 +4,8 @@
 
 #include "engines/timeseries/commands.h"
 #include "shard/base/scope.h"
+#include "shard/exec/foreign.h"
+#include "shard/exec/shard.h"
 
 #define ERR_NO_MEMORY                                                                              \
     "OOM out of memory: the allocator refused to store this change of a time series"
@@ -104,6 +106,37 @@ static const char *refusal_of_destinations(struct exec *x, struct bytes key, con
     return error;
 }
 
+/* A source must not change while a destination cannot follow: it may lie on the other node of a slot move, or the user may not
+ * write it. */
+static const char *refusal_to_compact(struct exec *x, struct bytes key, const struct series *s)
+{
+    const char *error = refusal_of_destinations(x, key, s);
+    for (uint32_t i = 0; error == NULL && !exec_is_foreign(x) && i < s->rules_count; i++) {
+        struct db_key other = exec_key(x, linked_key(x->scratch, key, s->rules[i].destination));
+        if (links_slot_is_moving(x, other.slot) && exec_peek_type(x, &other) == VALUE_NONE)
+            return "TRYAGAIN the slot of this series is being moved, and the destination of its "
+                   "rule is on the other node";
+        if (!links_user_has(x, other.name) && rule_seems_alive(x, key, s, &s->rules[i]))
+            return "NOPERM TSDB: this series has a compaction rule with a key that this user may "
+                   "not read and write";
+    }
+    return error;
+}
+
+/* The open bucket is part of a destination: a change of it counts as a use, and as a change for those who cache LATEST. */
+static void touch_destinations(struct exec *x, struct bytes key, const struct series *s)
+{
+    if (likely(db_stamps.mode == DB_STAMP_NONE && x->shard->watches.hear == NULL)) return;
+    for (uint32_t i = 0; i < s->rules_count; i++) {
+        struct db_key other = exec_key(x, linked_key(x->scratch, key, s->rules[i].destination));
+        struct record *r = exec_peek(x, &other);
+        const struct watches *watches = &x->shard->watches;
+        if (r == NULL || record_type(r) != series_type.id) continue;
+        if (!(x->access & ACCESS_NO_TOUCH)) db_touch(r, x->now_ms, x->rng);
+        if (watches->hear != NULL) watches->hear(watches->hear_ctx, &other);
+    }
+}
+
 bool rule_seems_alive(struct exec *x, struct bytes key, const struct series *s,
                       const struct rule *r)
 {
@@ -127,6 +160,10 @@ const char *rules_latest(struct exec *x, struct bytes key, const struct series *
     if (!s->has_source) return NULL;
     struct bytes other = linked_key(x->scratch, key, s->source);
     const char *error = refusal_to_reach(x, key, other);
+    if (error == NULL && links_slot_is_moving(x, slot_of_key(other)) &&
+        series_peek(x, other) == NULL)
+        return "TRYAGAIN the slot of this series is being moved, and its source is on the other "
+               "node";
     const struct rule *r =
         error == NULL ? rule_between(series_peek(x, other), other, s, key) : NULL;
     if (r != NULL && !rule_result(&r->state, NULL, out)) out->time = -1;
@@ -187,12 +224,13 @@ static void remove_samples(struct compaction *c, int64_t start, int64_t to)
         write_to_destination(c, SERIES_REMOVE, PAYLOAD(range));
 }
 
-/* Writes the bucket of a time anew, if it is closed and the source has all of it. */
+/* Writes the bucket of a time anew, if it is closed and the source has all of it. Redis makes do with what is left. */
 static void rewrite(struct compaction *c, int64_t time)
 {
     int64_t start = bucket_of(c->rule->buckets, time);
     struct sample result;
-    if (!is_closed(c, start) || !series_is_whole_from(c->source, start)) return;
+    if (!is_closed(c, start) || !(series_is_whole_from(c->source, start) || exec_is_foreign(c->x)))
+        return;
     if (rule_recompute(c->source, c->rule, start, &result))
         write_sample(c, result);
     else
@@ -256,7 +294,7 @@ static const char *foresee(struct compaction *c, struct bytes key, uint32_t i, s
     out->rewrites = !was_written || series_find(s, sample.time, &replaced) ||
                     !combine(r->aggregator, sample.value, &bucket.value);
     if (!out->rewrites) out->sample = bucket;
-    if (!out->rewrites || series_is_whole_from(s, start)) return NULL;
+    if (!out->rewrites || series_is_whole_from(s, start) || exec_is_foreign(c->x)) return NULL;
     return ERR_TSDB "the bucket of this timestamp is partly older than retention, so a compaction "
                     "rule cannot correct it: "
                     "keep samples for longer than a bucket and the delay of late ones";
@@ -267,7 +305,7 @@ const char *rules_put(struct exec *x, struct bytes key, const struct series *s,
 {
     if (likely(s->rules_count == 0))
         return series_change(x, key, SERIES_PUT, PAYLOAD(sample), NO_BYTES, event);
-    struct compaction c = {.x = x, .source = s, .error = refusal_of_destinations(x, key, s)};
+    struct compaction c = {.x = x, .source = s, .error = refusal_to_compact(x, key, s)};
     struct consequence all[SERIES_RULES_MAX];
     uint32_t count = s->rules_count;
     for (uint32_t i = 0; c.error == NULL && i < count; i++)
@@ -275,6 +313,7 @@ const char *rules_put(struct exec *x, struct bytes key, const struct series *s,
     if (c.error == NULL)
         c.error = series_change(x, key, SERIES_PUT, PAYLOAD(sample), NO_BYTES, event);
     if (c.error != NULL) return c.error;
+    touch_destinations(x, key, s);
     for (uint32_t i = 0; i < count; i++) {
         if ((all[i].sample.time < 0 && !all[i].rewrites) || !begin_compaction(&c, key, i)) continue;
         if (all[i].rewrites)
@@ -289,16 +328,17 @@ const char *rules_put(struct exec *x, struct bytes key, const struct series *s,
 const char *rules_remove(struct exec *x, struct bytes key, const struct series *s, int64_t from,
                          int64_t to)
 {
-    struct compaction c = {.x = x, .source = s, .error = refusal_of_destinations(x, key, s)};
+    struct compaction c = {.x = x, .source = s, .error = refusal_to_compact(x, key, s)};
     const int64_t range[] = {from, to};
-    for (uint32_t i = 0; c.error == NULL && i < s->rules_count; i++)
+    for (uint32_t i = 0; c.error == NULL && !exec_is_foreign(x) && i < s->rules_count; i++)
         if (!series_is_whole_from(s, bucket_of(s->rules[i].state.buckets, from)) &&
             begin_compaction(&c, key, i))
-            return ERR_TSDB "Can't delete an event which is older than retention time, in such "
-                            "case no valid way to update the downsample";
+            return ERR_TSDB "When a series has compactions, deleting samples or compaction buckets "
+                            "beyond the series retention period is not possible";
     if (c.error == NULL)
         c.error = series_change(x, key, SERIES_REMOVE, PAYLOAD(range), NO_BYTES, "ts.del");
     if (c.error != NULL) return c.error;
+    touch_destinations(x, key, s);
     for (uint32_t i = 0; i < s->rules_count; i++) {
         if (!begin_compaction(&c, key, i)) continue;
         remove_samples(&c, bucket_of(c.rule->buckets, from), to);

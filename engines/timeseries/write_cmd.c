@@ -5,6 +5,8 @@
 #include "engines/timeseries/defaults.h"
 #include "engines/timeseries/range.h"
 #include "engines/timeseries/rules.h"
+#include "shard/base/clock.h"
+#include "shard/exec/foreign.h"
 
 #define ERR_NOT_SERIES ERR_TSDB "the key is not a TSDB key"
 #define ERR_OPTION                                                                                 \
@@ -62,19 +64,19 @@ static bool is_label_value(struct bytes word)
     return true;
 }
 
-static const char *take_labels(struct exec *x, uint32_t first, struct bytes *out)
+static const char *take_labels(struct exec *x, uint32_t first, uint32_t end, struct bytes *out)
 {
     size_t bytes = 1;
-    for (uint32_t i = first; i < x->argc; i++) {
+    for (uint32_t i = first; i < end; i++) {
         if (x->argv[i].len == 0 || ((i - first) % 2 == 1 && !is_label_value(x->argv[i])))
             return ERR_TSDB "Couldn't parse LABELS";
         bytes += 4 + x->argv[i].len;
     }
-    if ((x->argc - first) % 2 != 0) return ERR_TSDB "Couldn't parse LABELS";
-    if (x->argc - first > 2 * SERIES_LABELS_MAX || bytes > LABELS_BYTES_MAX)
+    if ((end - first) % 2 != 0) return ERR_TSDB "Couldn't parse LABELS";
+    if (end - first > 2 * SERIES_LABELS_MAX || bytes > LABELS_BYTES_MAX)
         return ERR_TSDB "a series may have 500 labels, of 16 MiB in all";
     struct buf labels = {.data = arena_alloc(x->scratch, bytes), .cap = bytes};
-    for (uint32_t i = first; i < x->argc; i++)
+    for (uint32_t i = first; i < end; i++)
         payload_add_text(&labels, x->argv[i]);
     *out = buf_bytes(&labels);
     return NULL;
@@ -100,22 +102,58 @@ static const char *take_valued_option(struct bytes name, const struct bytes *val
     return bytes_is(name, "TIMESTAMP") ? NULL : ERR_OPTION;
 }
 
+static const char *take_option(struct exec *x, uint32_t *i, struct options *o)
+{
+    struct bytes name = x->argv[(*i)++];
+    if (bytes_is(name, "UNCOMPRESSED") || bytes_is(name, "COMPRESSED")) {
+        o->settings.raw = bytes_is(name, "UNCOMPRESSED");
+        return NULL;
+    }
+    if (bytes_is(name, "IGNORE") && *i + 2 <= x->argc) {
+        *i += 2;
+        return take_ignore(&x->argv[*i - 2], &o->settings);
+    }
+    return *i < x->argc ? take_valued_option(name, &x->argv[(*i)++], o) : ERR_OPTION;
+}
+
+static bool is_upper_case(struct bytes word)
+{
+    for (size_t i = 0; i < word.len; i++)
+        if (word.data[i] >= 'a') return false;
+    return true;
+}
+
+/* Clients put options behind the labels, where Redis obeys them and keeps them as labels too. Here that takes capitals, so that a
+ * label such as `retention` loses no samples. */
+static const char *take_rest(struct exec *x, uint32_t first, struct options *o)
+{
+    bool drops_odd_word = exec_is_foreign(x);
+    for (uint32_t i = first; i < x->argc; i++) {
+        struct options with = *o;
+        uint32_t next = i;
+        if ((!exec_is_foreign(x) && !is_upper_case(x->argv[i])) ||
+            take_option(x, &next, &with) != NULL)
+            continue;
+        *o = with;
+        drops_odd_word = true;
+    }
+    return take_labels(x, first, x->argc - (drops_odd_word ? (x->argc - first) % 2 : 0),
+                       &o->labels);
+}
+
+/* Redis passes over the words that it does not know or has no use for. */
 static const char *take_options(struct exec *x, uint32_t i, struct options *o)
 {
-    const char *error = NULL;
-    while (error == NULL && i < x->argc) {
-        struct bytes name = x->argv[i++];
-        if (bytes_is(name, "LABELS")) return take_labels(x, i, &o->labels);
-        if (bytes_is(name, "UNCOMPRESSED") || bytes_is(name, "COMPRESSED")) {
-            o->settings.raw = bytes_is(name, "UNCOMPRESSED");
-        } else if (bytes_is(name, "IGNORE") && i + 2 <= x->argc) {
-            error = take_ignore(&x->argv[i], &o->settings);
-            i += 2;
-        } else {
-            error = i < x->argc ? take_valued_option(name, &x->argv[i++], o) : ERR_OPTION;
-        }
+    while (i < x->argc) {
+        struct options with = *o;
+        uint32_t next = i;
+        if (bytes_is(x->argv[i], "LABELS")) return take_rest(x, i + 1, o);
+        const char *error = take_option(x, &next, &with);
+        if (error != NULL && !exec_is_foreign(x)) return error;
+        if (error == NULL) *o = with;
+        i = error == NULL ? next : i + 1;
     }
-    return error;
+    return NULL;
 }
 
 /* ---- making and altering */
@@ -158,9 +196,15 @@ void ts_alter(struct exec *x)
 
 /* ---- adding samples */
 
+/* A foreign command runs without a clock, so that no key expires. */
+static int64_t time_now(const struct exec *x)
+{
+    return x->now_ms != 0 ? x->now_ms : clock_wall_us(&clock_real) / 1000;
+}
+
 static const char *parse_time(const struct exec *x, struct bytes word, int64_t *out)
 {
-    *out = x->now_ms;
+    *out = time_now(x);
     if (word.len == 1 && word.data[0] == '*') return NULL;
     if (!num_parse_i64(word, out)) return ERR_TSDB "invalid timestamp";
     return *out >= 0 ? NULL : ERR_TSDB "invalid timestamp, must be a nonnegative integer";
@@ -188,11 +232,11 @@ static const char *resolve_duplicate(uint16_t policy, double old, double *value)
     return isinf(*value) ? ERR_TSDB "the value would overflow" : NULL;
 }
 
-static bool is_ignored(const struct series *s, struct sample sample)
+static bool is_ignored(const struct series *s, struct sample sample, uint16_t policy)
 {
     const struct sample *last = series_last(s);
-    return s->settings.policy == KEEP_LAST && !s->has_source && last != NULL &&
-           sample.time >= last->time && sample.time - last->time <= s->settings.ignore_time &&
+    return policy == KEEP_LAST && !s->has_source && last != NULL && sample.time >= last->time &&
+           sample.time - last->time <= s->settings.ignore_time &&
            fabs(sample.value - last->value) <= s->settings.ignore_value;
 }
 
@@ -202,9 +246,10 @@ static void add_and_reply(struct exec *x, struct bytes key, const struct series 
     const char *error =
         sample.time < series_floor(s) ? ERR_TSDB "Timestamp is older than retention" : NULL;
     double old;
+    if (policy == 0) policy = s->settings.policy;
     if (error == NULL && series_find(s, sample.time, &old))
-        error = resolve_duplicate(policy != 0 ? policy : s->settings.policy, old, &sample.value);
-    if (error == NULL && is_ignored(s, sample))
+        error = resolve_duplicate(policy, old, &sample.value);
+    if (error == NULL && is_ignored(s, sample, policy))
         sample.time = series_last(s)->time;
     else if (error == NULL)
         error = rules_put(x, key, s, sample, event);
@@ -291,12 +336,16 @@ static const char *increased(const struct series *s, struct sample *sample)
 static void increase(struct exec *x, double sign, const char *event)
 {
     struct options o = {.settings = defaults_settings()};
-    struct sample sample = {.time = x->now_ms};
+    struct sample sample = {.time = time_now(x)};
     const struct series *s = series_peek(x, x->argv[1]);
     const char *error = s == NULL && exists(x, x->argv[1]) ? ERR_WRONGTYPE : take_options(x, 3, &o);
     if (error == NULL && (!num_parse_double(x->argv[2], &sample.value) || isinf(sample.value)))
         error = ERR_TSDB "invalid increase/decrease value";
     if (error == NULL && o.time != NULL) error = parse_time(x, *o.time, &sample.time);
+    /* Redis before 8.10 logs no time, and the writer's clock may be ahead of ours. */
+    bool is_untimed = exec_is_foreign(x) && (o.time == NULL || bytes_is(*o.time, "*"));
+    if (is_untimed && s != NULL && s->chunks_count > 0 && series_last(s)->time > sample.time)
+        sample.time = series_last(s)->time;
     sample.value = sign * sample.value + 0.0;
     o.on_duplicate = KEEP_LAST;
     if (error == NULL) error = increased(s, &sample);

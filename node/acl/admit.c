@@ -1,6 +1,7 @@
 /* node/acl/admit.c: the ACL hooks of the workers. They check the rights of a request that a
  * client sends, that MULTI has queued, or that a script calls. */
 #include "engines/search/rights.h"
+#include "engines/timeseries/commands.h"
 #include "node/acl/acl_priv.h"
 #include "node/dispatch/dispatch.h"
 #include "node/workspace/workspace.h"
@@ -93,7 +94,7 @@ static bool init(void)
                                            .may_read = users__may_read,
                                            .reset_denials = acl_reset_denials};
     authority = &users;
-    search_caller_may_read = caller_may_read;
+    search_caller_may_read = ts_caller_may_read = caller_may_read;
     script_host.allows = allows_call;
     links_user_may_use = running_user_may_use;
     return acl_start();

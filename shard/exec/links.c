@@ -12,6 +12,7 @@ links_namer *links_companions;
 _Atomic uint32_t links_shard_count;
 bool (*_Atomic links_txn_has)(const struct exec *x, struct bytes key);
 bool (*links_user_may_use)(struct bytes key);
+bool (*links_moving_slot)(uint16_t slot);
 static _Atomic uint64_t shards_by_slot[SLOT_COUNT];
 
 void links_note(const struct exec *x, uint16_t slot, struct bytes other)
@@ -56,15 +57,19 @@ enum link_reach links_reach(const struct exec *x, struct bytes key, struct bytes
     return exec_in_txn(x) && !links_txn_has(x, other) ? LINK_IN_TXN : LINK_REACHED;
 }
 
+bool links_user_has(const struct exec *x, struct bytes key)
+{
+    return links_user_may_use == NULL || x->replay || (x->access & ACCESS_FOREIGN) ||
+           links_user_may_use(key);
+}
+
 bool links_are_allowed(struct exec *x, const struct record *r, struct bytes key)
 {
-    if (!record_is_engine(r) || links_user_may_use == NULL || x->replay ||
-        (x->access & ACCESS_FOREIGN))
-        return true;
+    if (!record_is_engine(r)) return true;
     const struct engine_value *v = engine_value_of(r);
     struct bytes name;
     for (uint32_t i = 0; v->type->link != NULL && v->type->link(v, i, &name); i++) {
-        if (links_user_may_use(scope_add(scope_of(key), name, x->scratch))) continue;
+        if (links_user_has(x, scope_add(scope_of(key), name, x->scratch))) continue;
         reply_error(x->reply, "NOPERM the value has a compaction rule with a key that this user "
                               "may not read and write");
         return false;

@@ -60,6 +60,14 @@ enum link_reach {
 enum link_reach links_reach(const struct exec *x, struct bytes key, struct bytes other);
 /* Tells whether the user of the running command may read and write the key. node/acl sets it. */
 extern bool (*links_user_may_use)(struct bytes key);
+bool links_user_has(const struct exec *x,
+                    struct bytes key); /* It is true for a command from a log. */
+/* Tells whether a slot is being moved key by key, so that its keys lie on two nodes. node/persistence sets it. */
+extern bool (*links_moving_slot)(uint16_t slot);
+static inline bool links_slot_is_moving(const struct exec *x, uint16_t slot)
+{
+    return links_moving_slot != NULL && !x->replay && links_moving_slot(slot);
+}
 /* A value that names other keys would get at them again if it came back under `key`, as a copy or from a dump. Returns false after
  * replying that the user lacks the rights to one of them. */
 MUST_CHECK bool links_are_allowed(struct exec *x, const struct record *r, struct bytes key);

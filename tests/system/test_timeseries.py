@@ -298,7 +298,7 @@ def test_the_index_follows_what_happens_to_keys(node, c):
     c.call("ACL", "SETUSER", "some", "on", "nopass", "~f*", "+@timeseries")
     limited = node.client()
     limited.call("AUTH", "some", "x")
-    assert limited.call("TS.GET", "f") == [] and "all keys" in refusal(limited, "TS.MGET", "FILTER", "a=1")
+    assert limited.call("TS.GET", "f") == [] and "NOPERM" in refusal(limited, "TS.MGET", "FILTER", "a=1")
 
 
 def test_percentiles_nan_and_limits(c):
@@ -356,3 +356,60 @@ def test_every_kind_of_value_and_distance_reads_back_from_any_range(c):
         assert c.call("TS.RANGE", "k", *ends, "COUNT", limit) == wanted[:limit]
         values = [value for _, value in wanted]
         assert c.call("TS.RANGE", "k", *ends, "AGGREGATION", "min,max,last,count", 2**62) == [[0, min(values), max(values), values[-1], len(values)]]
+
+
+def make_rule(c, source, destination):
+    c.pipeline([("TS.CREATE", source, "LABELS", "kind", "raw"), ("TS.CREATE", destination, "LABELS", "kind", "sum"),
+                ("TS.CREATERULE", source, destination, "AGGREGATION", "sum", 10), ("TS.ADD", source, 1, 1)])
+
+
+def test_options_behind_the_labels_and_other_habits_of_redis(c):
+    c.call("TS.ADD", "s", 1, 1, "LABELS", "retention", 1, "IGNORE", 5, 5, "ON_DUPLICATE", "sum")
+    c.call("TS.ADD", "s", 1, 20, "LABELS", "a", "b", "ON_DUPLICATE", "sum")
+    assert c.pipeline([("TS.ADD", "s", 2, 22, "ON_DUPLICATE", "last"), ("TS.ADD", "s", 9, 1)]) == [1, 9]
+    assert c.call("TS.RANGE", "s", "-", "+") == [[1, 21], [9, 1]] and c.call("TS.RANGE", "s", 30, 40, "AGGREGATION", "twa", 100, "EMPTY") == []
+    c.pipeline([("TS.ADD", "large", at, 1.7e308) for at in range(3)])
+    assert c.call("TS.RANGE", "large", "-", "+", "AGGREGATION", "avg", 9) == [[0, 1.7e308]]
+
+
+def test_labels_and_rules_obey_key_patterns(node, c):
+    make_rule(c, "raw:1", "sum:1")
+    c.call("ACL", "SETUSER", "sensor", "on", "nopass", "~raw:*", "+@all")
+    with node.client(resp=3) as sensor:
+        sensor.call("AUTH", "sensor", "")
+        assert list(sensor.call("TS.MGET", "FILTER", "kind=raw")) == sensor.call("TS.QUERYINDEX", "kind=(raw,sum)") == [b"raw:1"]
+        assert sensor.call("TS.QUERYLABELS", "VALUES", "kind") in ([b"raw"], {b"raw"})
+        for command in ("TS.MRANGE", "-", "+", "FILTER", "kind=(raw,sum)"), ("TS.ADD", "raw:1", 11, 1), ("TS.DEL", "raw:1", 0, 5):
+            assert "NOPERM" in refusal(sensor, *command)
+        c.call("ACL", "SETUSER", "sensor", "~sum:*")
+        assert sensor.call("TS.ADD", "raw:1", 11, 1) == 11
+    c.call("ACL", "DELUSER", "sensor")
+
+
+def test_a_destination_is_used_and_changed_with_its_source(node, c):
+    make_rule(c, SOURCE, DESTINATION)
+    with node.client(resp=3) as cache:
+        cache.pipeline([("CLIENT", "TRACKING", "on"), ("TS.GET", DESTINATION, "LATEST")])
+        c.call("TS.ADD", SOURCE, 2, 1)
+        assert b"invalidate" in cache.read_raw()
+    c.pipeline([("CONFIG", "SET", "maxmemory-policy", "allkeys-lfu"), ("CONFIG", "SET", "lfu-log-factor", 0), ("TS.CREATE", THIRD, "LABELS", "a", "b")])
+    c.pipeline([("TS.ADD", SOURCE, 3, 1, "ON_DUPLICATE", "sum"), ("TS.MGET", "FILTER", "a=b")] * 20)
+    counts = c.pipeline([("OBJECT", "FREQ", DESTINATION), ("OBJECT", "FREQ", THIRD)])
+    c.call("CONFIG", "SET", "maxmemory-policy", "noeviction", "lfu-log-factor", 10)
+    assert min(counts) >= 19
+
+
+@pytest.mark.parametrize("first", ["{m}raw", "{m}sum"])
+def test_a_rule_waits_while_its_keys_are_on_two_nodes(first):
+    with start_cluster(primaries=2) as cluster:
+        slot = cluster.nodes[0].call("CLUSTER", "KEYSLOT", "{m}")
+        old, new = cluster.nodes if slot < 8192 else reversed(cluster.nodes)
+        with old.client() as here, new.client() as there:
+            make_rule(here, "{m}raw", "{m}sum")
+            there.call("CLUSTER", "SETSLOT", slot, "IMPORTING", old.id)
+            here.call("CLUSTER", "SETSLOT", slot, "MIGRATING", new.id)
+            here.call("MIGRATE", "127.0.0.1", new.port, first, 0, 60_000)
+            add = [("ASKING",), ("TS.ADD", "{m}raw", 11, 1)]
+            assert b"TRYAGAIN" in (there if first == "{m}raw" else here).pipeline(add)[1].text
+            here.call("MIGRATE", "127.0.0.1", new.port, "", 0, 60_000, "KEYS", "{m}raw", "{m}sum")
+            assert there.pipeline([*add, ("ASKING",), ("TS.GET", "{m}sum")])[1::2] == [11, [0, b"1"]]
