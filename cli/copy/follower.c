@@ -394,6 +394,15 @@ static void cross_fork(struct session *s)
     peer_forget(&s->source);
 }
 
+static bool has_old_json(struct peer *source)
+{
+    struct bytes rest = PEER_TRY(source, "INFO", "modules")->text, name, module;
+    while (fields_next(&rest, &name, &module))
+        if (bytes_is(fields_item_text(module, "name"), "ReJSON"))
+            return fields_item(module, "ver") < 80000;
+    return false;
+}
+
 /* Returns whether another try can help. What the target has of a batch that failed is unknown, so a full copy follows that. */
 static bool run_session(struct session *s)
 {
@@ -401,6 +410,7 @@ static bool run_session(struct session *s)
     struct sink *sink = s->replay.sink;
     bool readable = !goes_on(s) || is_same_source(s);
     s->is_exact = false;
+    if (goes_on(s) && !s->f->from_moon) s->replay.keeps_empty_json = has_old_json(&s->source);
     if (goes_on(s) && s->tracker != NULL && s->place.id[0] != 0) cross_fork(s);
     if (goes_on(s) && snapshot_open(&s->snapshot, &s->source, &s->place)) {
         tell(s->f, CLI_OK, "");

@@ -13,6 +13,7 @@
 #define TRY_SCRIPT "redis.pcall(unpack(ARGV))"
 #define NOT_MOON_SCRIPT "redis.call(unpack(ARGV))"
 #define RECORD_PREFIX "moon-unit:"
+#define KEEP_EMPTY "KEEPEMPTY" /* See shard/exec/foreign.h. */
 
 #define BORROWED_KEY "{moonctl-import}:%zu"
 
@@ -322,8 +323,8 @@ static void flush(struct replay *r, const struct bytes *argv, uint32_t argc)
 
 static bool is_dropped(const struct replay *r, struct bytes name)
 {
-    static const char *const names[] = {"PING",    "REPLCONF", "MULTI",  "EXEC",
-                                        "PUBLISH", "SPUBLISH", "SCRIPT", "CLUSTER"};
+    static const char *const names[] = {"PING",     "REPLCONF", "MULTI",   "EXEC",     "PUBLISH",
+                                        "SPUBLISH", "SCRIPT",   "CLUSTER", "TRIMSLOTS"};
     for (size_t i = 0; i < COUNT_OF(names); i++)
         if (bytes_is(name, names[i])) return true;
     return r->from_moon && fields_skip(&name, "FT."); /* Moon sends its indexes as WAL records. */
@@ -360,6 +361,10 @@ void replay_command(struct replay *r, const struct bytes *argv, uint32_t argc)
     } else if (bytes_is(argv[0], "FUNCTION")) {
         note_wide(r);
         (void)definition_call(r->sink, 0, argv, argc);
+    } else if (r->keeps_empty_json && argc == 3 &&
+               (bytes_is(argv[0], "JSON.DEL") || bytes_is(argv[0], "JSON.FORGET"))) {
+        send_with_keys(r, (const struct bytes[]){argv[0], argv[1], argv[2], BYTES_LIT(KEEP_EMPTY)},
+                       4);
     } else if (!is_dropped(r, argv[0]) && !indexes_replay(r->sink, r->db, argv, argc)) {
         send_with_keys(r, argv, argc);
     }

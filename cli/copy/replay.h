@@ -12,6 +12,7 @@ struct replay {
     struct slot_set
         slots; /* of the source. Commands about others belong to a move, and are dropped. */
     bool from_cluster, from_moon;
+    bool keeps_empty_json; /* The source has a RedisJSON before version 8. */
     uint32_t db;
     struct tracker *tracker; /* If set, its live slots count instead of `slots`. */
 

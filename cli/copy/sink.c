@@ -114,6 +114,7 @@ static void take_error(struct sink *s, struct bytes error, struct bytes what, bo
     if (!sink_is_ok(s)) return;
     if (s->skips_refused && sink_error_is_final(error)) {
         s->refused++;
+        fprintf(stderr, "skipped %s: %.*s\n", output_name(what).text, BYTES_ARG(error));
         return;
     }
     s->may_pass = may_pass(error);

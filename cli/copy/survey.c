@@ -22,6 +22,8 @@ struct survey {
     struct buf types;
     double keys, bytes;
     bool other_databases;
+    uint64_t crossing_series;
+    struct output_name crossing_example;
 };
 
 static bool is_plain(struct bytes type)
@@ -53,6 +55,18 @@ static void count_type(struct survey *s, struct peer *p, struct bytes type, stru
     buf_add(&s->types, &t, sizeof t);
 }
 
+/* A cluster cannot follow a compaction rule into another slot. */
+static void check_rules(struct survey *s, struct peer *p, struct bytes key)
+{
+    PEER_SEND(p, BYTES_LIT("TS.INFO"), key);
+    const struct resp_value *rules = fields_get(peer_read(p), "rules");
+    bool crosses = false;
+    for (uint32_t i = 0; i < rules->count; i++)
+        crosses |= rules->items[i].count > 0 &&
+                   slot_of_key(rules->items[i].items[0].text) != slot_of_key(key);
+    if (crosses && s->crossing_series++ == 0) s->crossing_example = output_name(key);
+}
+
 static void scan_types(struct survey *s, struct peer *p)
 {
     char cursor[24] = "0";
@@ -67,8 +81,12 @@ static void scan_types(struct survey *s, struct peer *p)
             PEER_SEND(p, BYTES_LIT("TYPE"), keys->items[i].text);
         for (uint32_t i = 0; i < keys->count; i++)
             types[i] = peer_read(p)->text;
-        for (uint32_t i = 0; i < keys->count && p->failure == CLI_OK; i++)
-            if (!is_plain(types[i])) count_type(s, p, types[i], keys->items[i].text);
+        for (uint32_t i = 0; i < keys->count && p->failure == CLI_OK; i++) {
+            if (!s->im->from_moon && !is_plain(types[i]))
+                count_type(s, p, types[i], keys->items[i].text);
+            if (s->target->members.cluster && bytes_is(types[i], "TSDB-TYPE"))
+                check_rules(s, p, keys->items[i].text);
+        }
         cli_progress("looking for types of modules on %s", p->address);
     } while (strcmp(cursor, "0") != 0);
 }
@@ -83,7 +101,8 @@ static void survey_primary(struct survey *s, struct peer *p)
     s->bytes += fields_number(info, "used_memory");
     databases_of(info, databases);
     s->other_databases |= (databases[0] >> 1 | databases[1] | databases[2] | databases[3]) != 0;
-    if (s->im->from_moon || PEER_TRY(p, "MODULE", "LIST")->count == 0) return;
+    bool may_cross = s->target->members.cluster && !s->im->from_cluster;
+    if ((s->im->from_moon && !may_cross) || PEER_TRY(p, "MODULE", "LIST")->count == 0) return;
     for (uint32_t i = 0; i < 256; i++) {
         if (!(databases[i / 64] >> i % 64 & 1)) continue;
         snprintf(db, sizeof db, "%u", i);
@@ -176,6 +195,23 @@ static void print_refused_indexes(struct survey *s)
     buf_free(&words);
 }
 
+/* The source has counted the commands that its clients use. */
+static void print_missing_commands(struct survey *s)
+{
+    struct bytes rest = PEER_TRY(&s->im->source, "INFO", "commandstats")->text, name, figures;
+    uint32_t count = 0;
+    while (fields_next(&rest, &name, &figures)) {
+        if (!fields_skip(&name, "cmdstat_") || fields_item(figures, "calls") == 0) continue;
+        const struct resp_value *info = SINK_CALL(s->target, s->target->lanes, 0,
+                                                  BYTES_LIT("COMMAND"), BYTES_LIT("INFO"), name);
+        if (info->count == 1 && info->items[0].null)
+            printf("%s %s",
+                   count++ == 0 ? "  commands that the source has run and Moon lacks:" : ",",
+                   output_name(name).text);
+    }
+    if (count > 0) putchar('\n');
+}
+
 /* Returns the number of keys and libraries that the target cannot load. */
 static uint64_t print_left_behind(struct survey *s)
 {
@@ -196,6 +232,12 @@ static uint64_t print_left_behind(struct survey *s)
                    t->example);
         keys += t->loads ? 0 : t->keys;
     }
+    if (s->crossing_series > 0)
+        printf("  new samples of %s, such as %s: a compaction rule leads to another slot. Give "
+               "both keys one {hash tag}\n",
+               keys_text(s->crossing_series).text, s->crossing_example.text);
+    keys += s->crossing_series;
+    if (!s->im->from_moon) print_missing_commands(s);
     struct buf surplus = {.tag = MEM_CONN};
     compare_definitions(p, s->target, false, &surplus);
     printf("%.*s", BYTES_ARG(buf_bytes(&surplus)));

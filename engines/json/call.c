@@ -313,3 +313,38 @@ void json__reply_number(struct exec *x, json_ref v)
     else
         reply_double(x->reply, json_number(v));
 }
+
+enum json_format json__format_of(struct bytes word)
+{
+    static const char *const names[] = {"STRING", "STRINGS", "EXPAND1", "EXPAND"};
+    for (uint32_t i = 0; i < COUNT_OF(names); i++)
+        if (bytes_is(word, names[i])) return (enum json_format)(FORMAT_STRING + i);
+    return FORMAT_NONE;
+}
+
+void json__reply_expanded1(struct exec *x, json_ref v)
+{
+    if (json_is_container(v))
+        (void)json__reply_text(x, v);
+    else
+        json__reply_expanded(x, v);
+}
+
+void json__reply_expanded(struct exec *x, json_ref v)
+{
+    if (json_is_number(v)) {
+        json__reply_number(x, v);
+    } else if (json_kind(v) == KIND_STRING) {
+        reply_bulk(x->reply, json_string_of(v));
+    } else if (json_kind(v) == KIND_BOOLEAN) {
+        reply_bool(x->reply, *v == TAG_TRUE);
+    } else if (!json_is_container(v)) {
+        reply_null(x->reply);
+    } else {
+        (json_kind(v) == KIND_OBJECT ? reply_map : reply_array)(x->reply, json_count(v));
+        JSON_EACH (it, v) {
+            if (it.name.data != NULL) reply_bulk(x->reply, it.name);
+            json__reply_expanded(x, it.value);
+        }
+    }
+}

@@ -73,6 +73,13 @@ json_ref json__keep(struct exec *x, struct buf *flat); /* frees it */
 bool json__reply_text(struct exec *x, json_ref v);
 /* A number as RESP has numbers. */
 void json__reply_number(struct exec *x, json_ref v);
+/* The values of the option FORMAT. The last two give RESP3's own types: for the first level of a value, or for all. */
+enum json_format { FORMAT_NONE, FORMAT_STRING, FORMAT_STRINGS, FORMAT_EXPAND1, FORMAT_EXPAND };
+enum json_format json__format_of(struct bytes word);
+#define JSON_WRONG_FORMAT "ERR wrong reply format"
+#define JSON_NEEDS_RESP3 "ERR FORMAT argument is not supported on RESP2"
+void json__reply_expanded1(struct exec *x, json_ref v);
+void json__reply_expanded(struct exec *x, json_ref v);
 
 cmd_run json__run_get, json__run_mget, json__run_type, json__run_strlen, json__run_arrlen,
     json__run_objlen, json__run_objkeys, json__run_arrindex, json__run_resp, json__run_memory;

@@ -92,7 +92,7 @@ static size_t put_escape(struct reader *r, struct bytes raw, uint8_t **to)
     return 0;
 }
 
-/* Either kind of quotes. A literal may be a regular expression, so \b and the escapes that JSON does not know stay as they are. */
+/* Either kind of quotes. A literal may be a regular expression, so there \b and the escapes that JSON does not know stay as they are. */
 static struct bytes take_quoted(struct reader *r, bool is_name)
 {
     uint8_t quote = *r->at++;
@@ -107,6 +107,12 @@ static struct bytes take_quoted(struct reader *r, bool is_name)
         uint8_t next = raw.data[i] == '\\' && i + 1 < raw.len ? raw.data[i + 1] : 0;
         bool is_escape = next != 0 && (next != 'b' || is_name);
         taken = is_escape ? put_escape(r, bytes_view(raw.data + i, raw.len - i), &to) : 0;
+        bool is_other_quote = (next == '"' || next == '\'') && next != quote;
+        if (is_name && next != 0 && next != quote && (taken == 0 || is_other_quote)) {
+            r->at = raw.data + i;
+            (void)fail(r, "an escape of JSON, such as \\\\ or \\u00e9");
+            break;
+        }
         if (taken > 0) continue;
         taken = 1u + (next == '\'');
         *to++ = raw.data[i + taken - 1];
@@ -120,6 +126,8 @@ static bool take_integer(struct reader *r, int64_t *out)
     bool negative = peek(r) == '-' && r->at + 1 < r->end && is_digit(r->at[1]);
     r->at += negative;
     if (r->at == r->end || !is_digit(*r->at)) return false;
+    if (*r->at == '0' && r->at + 1 < r->end && is_digit(r->at[1]))
+        (void)fail(r, "a number without leading zeros");
     for (*out = 0; r->at < r->end && is_digit(*r->at); r->at++)
         if (*out <= UINT32_MAX) *out = *out * 10 + (*r->at - '0');
     if (negative) *out = -*out;
@@ -148,13 +156,16 @@ static struct json_segment *read_selector(struct reader *r)
         r->filters++;
         s.filter = read_expr(r);
         r->filters--;
+        if (s.filter != NULL && s.filter->op == DO_COUNT)
+            return fail(r, "a comparison, since a count always exists");
     } else {
         bool has_index = take_integer(r, &s.index);
         if (take(r, ":")) {
             s.kind = SEGMENT_SLICE;
-            (void)take_integer(r, &s.end);
-            if (take(r, ":") && take_integer(r, &s.step) && s.step < 1)
-                return fail(r, "a positive step");
+            bool has_end = take_integer(r, &s.end);
+            if (take(r, ":")) (void)take_integer(r, &s.step);
+            if (s.step < 0 && !has_index) s.index = INT64_MAX;
+            if (s.step < 0 && !has_end) s.end = -INT64_MAX;
         } else if (!has_index) {
             return fail(r, "a name in quotes, an index, a slice, `*` or `?`");
         }
@@ -184,8 +195,11 @@ static struct json_segment *read_segments(struct reader *r)
 {
     struct json_segment *first = NULL, **link = &first;
     for (const uint8_t *start = r->at;; start = r->at, link = &(*link)->next) {
-        bool dotted = take_now(r, '.'), descends = dotted && take_now(r, '.');
-        if (!dotted && !take_now(r, '[')) return first;
+        if (peek(r) != '.' && peek(r) != '[') {
+            r->at = r->expected == NULL ? start : r->end;
+            return first;
+        }
+        bool dotted = *r->at++ == '.', descends = dotted && take_now(r, '.');
         struct json_segment *s = dotted ? read_behind_dot(r) : read_brackets(r);
         if (s == NULL) return NULL;
         if (dotted && !descends && r->at < r->end && *r->at == '(') {
@@ -222,6 +236,15 @@ static struct json_expr *prepend(struct reader *r, struct json_expr *e, struct j
     return e->height <= HEIGHT_MAX ? e : fail(r, "a shorter expression");
 }
 
+/* In a filter, a call that can have no value would pass for "no match", and its negation for a match of everything. */
+static struct json_expr *check_call(struct reader *r, struct json_expr *e)
+{
+    bool takes_two = e->op < DO_ADD || e->op == DO_INDEX;
+    if (r->filters == 0 || e->op >= DO_CONCAT) return e;
+    if (e->operands != 1u + takes_two) return fail(r, takes_two ? "two arguments" : "one argument");
+    return e->op == DO_COUNT && e->first->op == DO_LITERAL ? fail(r, "a path to count") : e;
+}
+
 static struct json_expr *read_call(struct reader *r, struct json_expr *receiver)
 {
     static const struct word functions[] = {
@@ -236,7 +259,7 @@ static struct json_expr *read_call(struct reader *r, struct json_expr *receiver)
     struct json_expr *e = NULL, *reversed = receiver;
     for (size_t i = 0; e == NULL && i < COUNT_OF(functions); i++)
         if (take(r, functions[i].text)) e = new_expr(r, functions[i].op);
-    if (e == NULL || !take(r, "(")) return fail(r, "a path, a value or a function");
+    if (e == NULL || !take_now(r, '(')) return fail(r, "a path, a value or a function");
     for (bool more = peek(r) != ')'; more; more = take(r, ",")) {
         struct json_expr *operand = read_expr(r);
         if (operand == NULL) return NULL;
@@ -247,7 +270,7 @@ static struct json_expr *read_call(struct reader *r, struct json_expr *receiver)
         next = reversed->next;
         e = prepend(r, e, reversed);
     }
-    return take(r, ")") ? e : fail(r, "`)`");
+    return e != NULL && take(r, ")") ? check_call(r, e) : fail(r, "`)`");
 }
 
 /* Where a literal of JSON ends. Brackets within strings do not count. */
@@ -264,7 +287,7 @@ static const uint8_t *end_of_literal(const struct reader *r)
             open++;
         else if (!in_string && (*at == ']' || *at == '}') && --open <= 0)
             return at + 1;
-        else if (open == 0 && strchr(" ,)&|=<>!", *at) != NULL)
+        else if (open == 0 && strchr(" \t\r\n,)&|=<>!", *at) != NULL)
             break;
     }
     return at;

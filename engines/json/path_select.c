@@ -3,6 +3,7 @@
 
 #define STEPS_MIN (4 << 20)
 #define STEPS_PER_BYTE 16
+#define FIND_STEPS 16 /* An element is found by its index. */
 
 bool json_segment_step(const struct json_segment *s, json_ref v, struct json_step *out)
 {
@@ -30,6 +31,28 @@ static bool passes(struct json_search *search, const struct json_expr *filter, j
     return holds;
 }
 
+static int64_t bound_backwards(int64_t index, int64_t count)
+{
+    if (index < 0) index += count;
+    return index < 0 ? -1 : index < count ? index : count - 1;
+}
+
+/* A slice whose step is 0 selects nothing. */
+static bool select_backwards(const struct json_walk *w, const struct json_segment *s,
+                             const struct json_segment *next, json_ref v,
+                             const struct json_trail *up)
+{
+    int64_t end = bound_backwards(s->end, json_count(v));
+    for (int64_t i = bound_backwards(s->index, json_count(v)); s->step < 0 && i > end;
+         i += s->step) {
+        struct json_trail trail = {.up = up, .step.index = (uint32_t)i};
+        if (!json__spend(w->search, FIND_STEPS) ||
+            !json__walk(w, next, json_element(v, (uint32_t)i), &trail))
+            return false;
+    }
+    return true;
+}
+
 /* One selector of a segment, and `next` for what it selects. */
 static bool select_in(const struct json_walk *w, const struct json_segment *s,
                       const struct json_segment *next, json_ref v, const struct json_trail *up)
@@ -42,6 +65,7 @@ static bool select_in(const struct json_walk *w, const struct json_segment *s,
     }
     bool is_slice = s->kind == SEGMENT_SLICE;
     if (is_slice && json_kind(v) != KIND_ARRAY) return true;
+    if (is_slice && s->step <= 0) return select_backwards(w, s, next, v, up);
     uint32_t from = is_slice ? bound(s->index, json_count(v)) : 0;
     uint32_t end = is_slice ? bound(s->end, json_count(v)) : UINT32_MAX;
     for (json_begin(&it, v, from); json_next(&it) && it.index < end;) {

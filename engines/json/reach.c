@@ -15,7 +15,9 @@ static bool is_one_level(const struct json_segment *s)
 bool json_path_is_plain(const struct json_path *path)
 {
     for (const struct json_segment *s = path->first; s != NULL; s = s->next)
-        if (!is_one_level(s) || s->kind == SEGMENT_FILTER) return false;
+        if (!is_one_level(s) || s->kind == SEGMENT_FILTER ||
+            (s->kind == SEGMENT_SLICE && s->step < 0))
+            return false;
     return path->projection == NULL;
 }
 

@@ -73,11 +73,12 @@ struct get {
     uint32_t *paths, count; /* their arguments, each path once */
 };
 
-/* With any other word after it, FORMAT is the legacy path of a member. */
-static bool is_format(struct bytes word)
+/* Behind a path, as the last word or before a path, FORMAT is itself the legacy path of a member. */
+static bool is_format_option(const struct exec *x, const struct get *g, uint32_t i)
 {
-    return bytes_is(word, "STRING") || bytes_is(word, "STRINGS") || bytes_is(word, "EXPAND") ||
-           bytes_is(word, "EXPAND1");
+    return bytes_is(x->argv[i], "FORMAT") && i + 1 < x->argc &&
+           (json__format_of(x->argv[i + 1]) != FORMAT_NONE ||
+            (g->count == 0 && x->reply->proto == 3 && bytes_is(x->argv[i + 1], "JSON")));
 }
 
 static bool read_get_options(struct exec *x, struct get *g)
@@ -91,8 +92,7 @@ static bool read_get_options(struct exec *x, struct get *g)
             if (bytes_is(word, "INDENT")) option = &g->layout.indent;
             if (bytes_is(word, "NEWLINE")) option = &g->layout.newline;
             if (bytes_is(word, "SPACE")) option = &g->layout.space;
-            if (bytes_is(word, "FORMAT") && i + 1 < x->argc && is_format(x->argv[i + 1]))
-                option = &g->format;
+            if (is_format_option(x, g, i)) option = &g->format;
         }
         if (option != NULL && ++i == x->argc) {
             exec_reply_arity(x);
@@ -104,8 +104,41 @@ static bool read_get_options(struct exec *x, struct get *g)
             is_new = !bytes_equal(x->argv[g->paths[k]], word);
         if (is_new) g->paths[g->count++] = i;
     }
-    return g->format.len == 0 || bytes_is(g->format, "STRING") ||
-           json__refuse(x, "ERR JSON.GET has only FORMAT STRING: use JSON.RESP for nested replies");
+    enum json_format format = g->format.len > 0 ? json__format_of(g->format) : FORMAT_STRING;
+    if (format == FORMAT_STRING) return true;
+    if (format < FORMAT_EXPAND1) return json__refuse(x, JSON_WRONG_FORMAT);
+    return x->reply->proto == 3 || json__refuse(x, JSON_NEEDS_RESP3);
+}
+
+static bool reply_fits(const struct json_call *c);
+
+/* A list of matches for each path. All are selected first, since any may fail. */
+static void reply_expanded(const struct json_call *first, const struct get *g)
+{
+    struct exec *x = first->x;
+    uint32_t count = g->count > 0 ? g->count : 1;
+    struct json_call *all = arena_alloc(x->scratch, count * sizeof *all);
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < count; i++) {
+        all[i].root = first->root;
+        if (!json__begin(&all[i], x, g->count > 0 ? g->paths[i] : x->argc) ||
+            !json__select(&all[i]) || !reply_fits(&all[i]))
+            return;
+        for (uint32_t k = 0; i > 0 && k < all[i].count; k++)
+            bytes += TEXT_PER_BYTE * json_memory(all[i].matches[k].value);
+    }
+    if (!exec_take_memory(x, bytes)) {
+        reply_error(x->reply, ERR_BUDGET);
+        return;
+    }
+    reply_array(x->reply, count);
+    for (const struct json_call *c = all; c < all + count; c++) {
+        reply_array(x->reply, c->count);
+        for (uint32_t k = 0; k < c->count; k++)
+            (json__format_of(g->format) == FORMAT_EXPAND
+                 ? json__reply_expanded
+                 : json__reply_expanded1)(x, c->matches[k].value);
+    }
 }
 
 /* An object with a member for each path. If one of them begins with `$`, all give arrays. */
@@ -151,6 +184,10 @@ void json__run_get(struct exec *x)
         return;
     if (c.root == NULL) {
         reply_null(x->reply);
+        return;
+    }
+    if (unlikely(g.format.len > 0) && json__format_of(g.format) != FORMAT_STRING) {
+        reply_expanded(&c, &g);
         return;
     }
     bool is_plain = g.layout.indent.len + g.layout.newline.len + g.layout.space.len == 0;
@@ -373,8 +410,14 @@ void json__run_arrindex(struct exec *x)
         (x->argc > 5 && !exec_arg_i64(x, 5, &w.end)) || !find(&c, x, 1, 6))
         return;
     w.value = parsed.value;
+    uint64_t steps = 0;
+    for (uint32_t i = 0; i < c.count; i++)
+        steps +=
+            json_kind(c.matches[i].value) == KIND_ARRAY ? 2 * json_memory(c.matches[i].value) : 0;
     if (c.root == NULL)
         (void)json__refuse_path(&c, "");
+    else if (!exec_spend(x, steps))
+        reply_error(x->reply, JSON_PATH_TOO_COSTLY);
     else
         answer_matches(&c, &(struct question){KIND_ARRAY, answer_index, .arg = &w});
 }

@@ -2,6 +2,7 @@
 #include <math.h>
 
 #include "engines/json/call.h"
+#include "shard/exec/foreign.h"
 
 #define ERR_NOT_AT_ROOT "ERR new objects must be created at the root"
 
@@ -83,8 +84,8 @@ static bool add_new_place(struct json_call *c, const struct json_parsed *parsed,
     uint32_t depth = parsed->depth;
     bool only_names = true, ends_with_index = false, fits = true, ok = true;
     struct json_step step;
-    /* Redis Stack keeps a document that JSON.DEL has emptied, and its log goes on from there. */
-    makes_parents |= c->root == NULL && (c->x->access & ACCESS_FOREIGN);
+    /* A file does not tell whether its writer kept a document that JSON.DEL has emptied, until it goes on from there. */
+    makes_parents |= c->root == NULL && exec_is_foreign(c->x);
     if (c->root == NULL && s != NULL && !makes_parents) return json__refuse(c->x, ERR_NOT_AT_ROOT);
     if (!c->path.is_static) return json__refuse(c->x, "ERR wrong static path");
     for (json_ref v = c->root; v != NULL && fits; s = s->next, depth++) {
@@ -362,8 +363,9 @@ void json__run_del(struct exec *x)
 {
     struct json_call c;
     uint32_t of_root = 0;
-    if (x->argc > 3) exec_reply_arity(x);
-    if (x->argc > 3 || !json__begin(&c, x, 2) || !json__open(&c, x->argv[1]) ||
+    bool keeps = x->argc == 4 && exec_is_foreign(x) && bytes_is(x->argv[3], FOREIGN_KEEP_EMPTY);
+    if (x->argc > 3u + keeps) exec_reply_arity(x);
+    if (x->argc > 3u + keeps || !json__begin(&c, x, 2) || !json__open(&c, x->argv[1]) ||
         (c.root != NULL && !json__select(&c)))
         return;
     for (uint32_t i = 0; i < c.count; i++)
@@ -371,7 +373,7 @@ void json__run_del(struct exec *x)
     struct json_order order = json__order(&c, true);
     for (uint32_t i = 0; i < order.count; i++)
         of_root += order.matches[i]->depth == 1;
-    if (order.count > 0 && (c.path.first == NULL || of_root == json_count(c.root)))
+    if (order.count > 0 && (c.path.first == NULL || (of_root == json_count(c.root) && !keeps)))
         engine_key_delete(x, &c.key, "json.del");
     else if (!json__add_edits(&c, order) || !json__commit(&c, "json.del", 0))
         return;

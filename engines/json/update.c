@@ -3,6 +3,7 @@
 #include <math.h>
 
 #include "engines/json/call.h"
+#include "shard/exec/foreign.h"
 
 struct update {
     /* Sets the edit and the answer of a match, or leaves one of another kind alone. False: it has replied an error. */
@@ -14,12 +15,28 @@ struct update {
     int64_t first, last;
 };
 
+static bool plan_insert(struct json_call *c, struct json_match *m, const struct update *u);
+
+/* The writer of a foreign log has changed this key, so it had kept the array that JSON.DEL emptied. */
+static bool refill(struct json_call *c, const struct update *u, const struct json_match **last_out)
+{
+    if (u->plan != plan_insert || c->path.first != NULL || !exec_is_foreign(c->x))
+        return json__refuse(c->x, JSON_NO_KEY);
+    struct json_match *m = arena_alloc(c->x->scratch, sizeof *m);
+    *m = (struct json_match){.edit = {.verb = EDIT_SET, .place = BYTES_LIT(""), .value = u->value},
+                             .answer = json__integer(c->x, json_count(u->value))};
+    *last_out = c->matches = m;
+    c->count = 1;
+    return json__check_depth(c, u->depth) && json__add_edit(c, &m->edit) &&
+           json__commit(c, u->event, 0);
+}
+
 /* Returns the last match that has an answer in *last_out. */
 static bool apply(struct json_call *c, const struct update *u, const struct json_match **last_out)
 {
     *last_out = NULL;
     if (!json__open(c, c->x->argv[1])) return false;
-    if (c->root == NULL) return json__refuse(c->x, JSON_NO_KEY);
+    if (c->root == NULL) return refill(c, u, last_out);
     if (!json__select(c)) return false;
     for (uint32_t i = 0; i < c->count; i++) {
         if (!u->plan(c, &c->matches[i], u)) return false;
@@ -329,19 +346,48 @@ static bool plan_pop(struct json_call *c, struct json_match *m, const struct upd
     return true;
 }
 
+/* A lone FORMAT is a legacy path. */
+static enum json_format format_of_pop(const struct exec *x)
+{
+    return x->argc > 3 && bytes_is(x->argv[2], "FORMAT") ? json__format_of(x->argv[3])
+                                                         : FORMAT_NONE;
+}
+
 static void reply_popped(struct exec *x, json_ref v)
 {
+    enum json_format format = format_of_pop(x);
     if (v == nothing_popped)
         reply_null(x->reply);
     else
-        reply_text(x, v);
+        (format == FORMAT_EXPAND    ? json__reply_expanded
+         : format == FORMAT_EXPAND1 ? json__reply_expanded1
+                                    : reply_text)(x, v);
+}
+
+static const char *refusal_of_format(const struct exec *x)
+{
+    if (x->argc < 5 || !bytes_is(x->argv[2], "FORMAT")) return NULL;
+    if (format_of_pop(x) <= FORMAT_STRING) return JSON_WRONG_FORMAT;
+    if (exec_is_foreign(x)) return NULL;
+    if (x->reply->proto != 3) return JSON_NEEDS_RESP3;
+    return x->argv[4].len > 0 && x->argv[4].data[0] == '$'
+               ? NULL
+               : "ERR FORMAT takes no legacy path: begin the path with $";
 }
 
 void json__run_arrpop(struct exec *x)
 {
     struct update u = {plan_pop, "json.arrpop", NOT_AN_ARRAY, .first = -1};
     struct json_call c;
-    if (begin(&c, x, 4) && (x->argc < 4 || exec_arg_i64(x, 3, &u.first))) run(&c, &u, reply_popped);
+    uint32_t path = format_of_pop(x) != FORMAT_NONE ? 4 : 2;
+    const char *error = refusal_of_format(x);
+    if (error != NULL)
+        reply_error(x->reply, error);
+    else if (x->argc > path + 2)
+        exec_reply_arity(x);
+    else if (json__begin(&c, x, path) &&
+             (x->argc < path + 2 || exec_arg_i64(x, path + 1, &u.first)))
+        run(&c, &u, reply_popped);
 }
 
 static bool plan_trim(struct json_call *c, struct json_match *m, const struct update *u)

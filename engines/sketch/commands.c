@@ -46,6 +46,8 @@ static const struct cmd_spec rows[] = {
      .summary = "Frees the tables of a cuckoo filter that deletions have made needless.", .syntax = "key"},
     {.name = "CF.COUNT", .run = cf_count, .arity = 3, READS(CMD_FAST), FORKS, OF("cf", "1.0.0"), .complexity = "O(T), T the tables",
      .summary = "Estimates how often a cuckoo filter has an item.", .syntax = "key item"},
+    {.name = "CF.DEBUG", .run = cf_debug, .arity = 2, READS(CMD_FAST), FORKS, OF("cf", "1.0.0"), .complexity = "O(1)",
+     .summary = "Describes a cuckoo filter in one line.", .syntax = "key"},
     {.name = "CF.DEL", .run = cf_del, .arity = 3, REMOVES(CMD_FAST), FORKS, OF("cf", "1.0.0"), .complexity = "O(T), T the tables",
      .summary = "Deletes an item from a cuckoo filter once.", .syntax = "key item"},
     {.name = "CF.EXISTS", .run = cf_exists, .arity = 3, READS(CMD_FAST), FORKS, OF("cf", "1.0.0"), .complexity = "O(T), T the tables",

@@ -8,7 +8,7 @@
 cmd_run bf_reserve, bf_add, bf_madd, bf_insert, bf_exists, bf_mexists, bf_card, bf_debug, bf_info,
     bf_scandump, bf_loadchunk;
 cmd_run cf_reserve, cf_add, cf_addnx, cf_insert, cf_insertnx, cf_exists, cf_mexists, cf_count,
-    cf_del, cf_compact, cf_info, cf_scandump, cf_loadchunk;
+    cf_del, cf_compact, cf_info, cf_debug, cf_scandump, cf_loadchunk;
 /* counts.c */
 cmd_run cms_initbydim, cms_initbyprob, cms_incrby, cms_query, cms_merge, cms_info;
 /* topk_cmd.c */

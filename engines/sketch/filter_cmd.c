@@ -6,6 +6,7 @@
 #include "engines/sketch/cuckoo.h"
 #include "engines/sketch/defaults.h"
 #include "engines/sketch/edit.h"
+#include "shard/exec/foreign.h"
 #include "shard/exec/meter.h"
 
 #define ERR_NOT_FOUND "ERR not found"
@@ -154,6 +155,8 @@ static void reply_added(struct exec *x, enum sketch_type type, const struct inse
     bool in_cuckoo_array = type == TYPE_CUCKOO && !in->single;
     if (rc == RC_NOSPACE && in_cuckoo_array)
         reply_i64(x->reply, -1);
+    else if (rc == RC_NOSPACE && exec_is_foreign(x)) /* Redis logs what a full filter refuses. */
+        reply_bool(x->reply, false);
     else if (rc == RC_NOSPACE)
         reply_error(x->reply,
                     type == TYPE_BLOOM ? "ERR non scaling filter is full" : "ERR Filter is full");
@@ -417,6 +420,22 @@ void cf_info(struct exec *x)
     sketch_reply_field(x, "Bucket size", c->head.bucket_size);
     sketch_reply_field(x, "Expansion rate", c->head.expansion);
     sketch_reply_field(x, "Max iterations", c->head.max_moves);
+}
+
+void cf_debug(struct exec *x)
+{
+    const struct cuckoo *c =
+        (const struct cuckoo *)sketch_read_existing(x, x->argv[1], TYPE_CUCKOO, ERR_NOT_FOUND);
+    struct buf line = {.tag = MEM_EXEC};
+    if (c == NULL) return;
+    const struct cuckoo_head *h = &c->head;
+    buf_addf(&line,
+             "bktsize:%u buckets:%" PRIu64 " items:%" PRIu64 " deletes:%" PRIu64
+             " filters:%u max_iterations:%u expansion:%u",
+             h->bucket_size, h->buckets, h->items, h->deletes, (uint32_t)h->tables, h->max_moves,
+             h->expansion);
+    reply_bulk(x->reply, buf_bytes(&line));
+    buf_free(&line);
 }
 
 /* ---- deleting */

@@ -340,11 +340,16 @@ static bool load(struct rdb_in *in, struct rdb_loading l)
         !rdb_module_take_unsigned(in, &capacity) || !rdb_module_take_unsigned(in, &merged) ||
         !rdb_module_take_unsigned(in, &unmerged) ||
         !rdb_module_take_unsigned(in, &t->head.merges) || !rdb_module_take_double(in, &weight) ||
-        !rdb_module_take_double(in, &weight) || unmerged != 0 || merged >= tdigest_capacity(t) ||
-        !sketch_loaded(in, make_room(t, merged)))
+        !rdb_module_take_double(in, &weight) || merged >= tdigest_capacity(t) ||
+        (unmerged != 0 && (unmerged != 1 || merged != 0)) ||
+        !sketch_loaded(in, make_room(t, merged + unmerged)))
         return false;
     t->count = (uint32_t)merged;
-    t->sketch.has_head = load_centroids(in, t) && is_sound(t);
+    if (!load_centroids(in, t)) return false;
+    /* Redis does not merge a single value, and so saves it only as the minimum and the maximum. */
+    if (unmerged == 1)
+        t->centroids[t->count++] = (struct centroid){.mean = t->head.min, .weight = weight};
+    t->sketch.has_head = is_sound(t);
     return t->sketch.has_head;
 }
 

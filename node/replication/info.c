@@ -7,6 +7,7 @@
 #include "node/replication/psync/backlog.h"
 #include "node/replication/psync/failover_cmd.h"
 #include "node/replication/psync/feed.h"
+#include "node/replication/psync/follow.h"
 #include "node/replication/role.h"
 
 void sync_info(struct info_writer *w, const struct info_sums *t)
@@ -40,6 +41,7 @@ static void write_primary(struct info_writer *w)
     info_i64(w, "slave_read_only", replication_opts.read_only);
     info_i64(w, "replica_announced", replication_opts.announced);
     info_u64(w, "replica_refused_commands", apply_refusals());
+    info_i64(w, "replica_stopped", follow_is_stopped());
 }
 
 struct listing {

@@ -77,6 +77,7 @@ static const struct directive rows[] = {
     U32("min-replicas-to-write", replication_opts.min_replicas, "0", 0, INT32_MAX, LIVE, ALSO("min-slaves-to-write"), .applied = apply_min_replicas),
     U32("min-replicas-max-lag", replication_opts.max_lag_s, "10", 0, INT32_MAX, LIVE, .applied = role_count_replicas, ALSO("min-slaves-max-lag")),
     BOOL("import-mode", replication_opts.import_mode, "no", LIVE, .applied = apply_import_mode),
+    BOOL("import-skip-refused", replication_opts.skips_refused, "no", LIVE),
     FLAG("replica-lazy-flush", "yes", ALSO("slave-lazy-flush")),
     FLAG("replica-ignore-maxmemory", "yes", ALSO("slave-ignore-maxmemory")),
     FLAG("replica-ignore-disk-write-errors", "no", NONE),

@@ -5,13 +5,14 @@ import shlex
 import socket
 import struct
 import threading
+import time
 from pathlib import Path
 
 import pytest
 
 from moonlib.psync import follow, info
 from moonlib.resp import ReplyError, encode
-from moonlib.server import ROOT, free_port, start_moon
+from moonlib.server import ROOT, StartFailed, free_port, start_moon
 from moonlib.together import until
 
 FIXTURE = Path(ROOT, "tests/fixtures/modules-redis-8.8")
@@ -37,14 +38,14 @@ def primary_that_sends(dump, stream):
 @pytest.fixture(name="take", params=["file", "replicaof"])
 def fixture_take(request, tmp_path):
     """Returns a node that has got this dump and then these commands. One that has read a file is restarted first."""
-    def take(dump, commands=()):
+    def take(dump, commands=(), args=()):
         stream = b"".join(encode(shlex.split(command) if isinstance(command, str) else command) for command in [*commands, "SET done 1"])
         if request.param == "file":
             (tmp_path / "appendonly.aof").write_bytes(dump + stream)
-            with start_moon(shards=3, folder=str(tmp_path), appendonly="yes") as first:
+            with start_moon(shards=3, folder=str(tmp_path), appendonly="yes", args=args) as first:
                 log = first.log_tail()
             return stack.enter_context(start_moon(shards=2, folder=str(tmp_path), appendonly="yes")).client(), log
-        node = stack.enter_context(start_moon(shards=3))
+        node = stack.enter_context(start_moon(shards=3, args=args))
         follow(node.client(), stack.enter_context(primary_that_sends(dump, stream)))
         until(lambda: node.client().call("GET", "done"))
         node.client().call("REPLICAOF", "NO", "ONE")
@@ -107,3 +108,47 @@ def test_hashes_that_share_their_names(take):
 def test_a_document_that_redis_stack_has_emptied_is_filled_again(take):
     c, _ = take(b"REDIS0011" + ENDING, ["""JSON.SET k $ '{"a":1}'""", "JSON.DEL k $.a", "JSON.SET k $.b 2"])
     assert c.call("JSON.GET", "k") == b'{"b":2}'
+
+
+@pytest.mark.parametrize("version, left", [(b"7.4.2", b"{}"), (b"8.2.0", None)])
+def test_the_writer_decides_whether_an_emptied_document_stays(take, version, left):
+    c, _ = take(b"REDIS0011\xfa" + text(b"redis-ver") + text(version) + ENDING, [
+        """JSON.SET k $ '{"a":1}'""", "JSON.DEL k $.a", "JSON.SET list $ [1]", "JSON.FORGET list $[0]", "JSON.ARRAPPEND list $ 2 3"])
+    assert c.pipeline([("JSON.GET", "k"), ("JSON.GET", "list")]) == [left, b"[2,3]"]
+
+
+def test_commands_run_by_the_rules_of_redis(take):
+    began_ms = time.time() * 1000
+    c, _ = take(b"REDIS0011" + ENDING, [
+        "TS.INCRBY now 1", f"TS.ADD ahead {2 ** 50} 5", "TS.DECRBY ahead 1", "BF.RESERVE full 0.001 1 NONSCALING", "BF.ADD full a", "BF.ADD full b",
+        "TS.CREATE raw RETENTION 5 unknown", "TS.CREATE means", "TS.CREATERULE raw means AGGREGATION avg 10", "TS.MADD raw 1 1 raw 11 1", "TS.ADD raw 8 3"])
+    assert c.call("TS.GET", "now")[0] >= began_ms - 1 and c.call("TS.GET", "ahead") == [2 ** 50, b"4"]
+    assert c.call("BF.CARD", "full") == 1 and c.call("TS.RANGE", "raw", "-", "+") == [[8, b"3"], [11, b"1"]]
+
+
+def module_value(name, *fields):
+    letters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
+    number = sum(letters.index(letter) << 6 * (8 - at) for at, letter in enumerate(name)) << 10
+    body = b"".join(b"\x02\x81" + struct.pack(">Q", field) if isinstance(field, int) else b"\x04" + struct.pack("<d", field) for field in fields)
+    return b"\x81" + struct.pack(">Q", number) + body + b"\0"
+
+
+def dump_of(**values):
+    return b"REDIS0011\xfe\0" + b"".join(b"\x07" + text(key.encode()) + value for key, value in values.items()) + ENDING
+
+
+DIGEST_OF_ONE = module_value("TDIS-TYPE", 100.0, 42.0, 42.0, 610, 0, 1, 0, 0.0, 1.0)
+UNREADABLE = {"damaged": module_value("TDIS-TYPE", 100.0, 7), "unknown": module_value("some-type", 1)}
+
+
+def test_what_cannot_be_read_is_left_out_on_request(take):
+    c, log = take(dump_of(**UNREADABLE, one=DIGEST_OF_ONE), ["NO.SUCH third"], ["--import-skip-refused", "yes"])
+    assert sorted(c.call("KEYS", "*")) == [b"done", b"one"] and c.call("TDIGEST.QUANTILE", "one", 0.5) == [b"42"]
+    assert sorted(re.findall(r'SKIPPED .*?"(\w+)\\?"', log)) == ["damaged", "third", "unknown"]
+
+
+@pytest.mark.parametrize("key", UNREADABLE)
+def test_a_key_that_cannot_be_read_is_named(key, tmp_path):
+    (tmp_path / "dump.rdb").write_bytes(dump_of(**{key: UNREADABLE[key]}))
+    with pytest.raises(StartFailed, match=f"{key}.* of database 0.*import-skip-refused"):
+        start_moon(folder=str(tmp_path))

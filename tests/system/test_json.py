@@ -44,6 +44,8 @@ def test_recorded_replies_of_redis(c):
         command, wanted = line.split("\t")
         if command in ("JSON.MSET k $.x.y 1", "JSON.MSET k $.u {} k $.u.v 1"):
             wanted = "$-1"  # Since Redis 8.10, OK means that every value is stored.
+        if command.endswith(("[::-1]'", "[::0]'")):
+            continue  # Redis refuses these slices of RFC 9535.
         got = c.call_raw(*shlex.split(command))
         assert wanted == "any" or ("error" if got[:1] == b"-" else got.decode().replace("\r\n", " ").strip().replace("\n", " ")) == wanted, command
 
@@ -311,7 +313,7 @@ def test_corners_of_paths_and_options(c):
     assert c.call("JSON.GET", "k", "FORMAT", "STRING", "$.a~1b") == b'["one two"]'
     assert c.call("JSON.GET", "k", r'$[?@ =~ "\btwo\b"]') == b'["one two"]'
     assert c.call("JSON.GET", "k", "FORMAT") == b"1"
-    assert "FORMAT STRING" in refusal(c, "JSON.GET", "k", "FORMAT", "EXPAND", "$")
+    assert "RESP2" in refusal(c, "JSON.GET", "k", "FORMAT", "EXPAND", "$")
 
 
 @pytest.mark.parametrize("pattern", ["|".join(f"word{i:05}" for i in range(815)), "(" * 60 + "w" + ")" * 60], ids=["long", "deep"])

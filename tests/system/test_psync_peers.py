@@ -85,15 +85,27 @@ def test_a_bad_primary_costs_no_data(node, c, said, logged):
 
 def test_half_a_transaction_is_neither_applied_nor_counted(c):
     primary = Primary(c)
-    whole = encode(("SELECT", 0)) + encode(("SETEX", "a", 1000, 1)) + encode(("SHUTDOWN",)) + encode(("NO.SUCH", "k"))
+    whole = encode(("SELECT", 0)) + encode(("SETEX", "a", 1000, 1))
     half = encode(("MULTI",)) + encode(("INCR", "a"))
-    refused = int(info(c)["replica_refused_commands"])
     primary.say_last(SYNCED + whole + half)
     assert primary.accept() == [ID, b"%d" % (101 + len(whole))]
     assert c.call("MGET", "old", "new", "a") == [None, b"v", b"1"]
-    assert int(info(c)["replica_refused_commands"]) == refused + 2
     primary.link.sendall(b"+CONTINUE\r\n" + half + encode(("EXEC",)))
     until(lambda: c.call("GET", "a") == b"2")
+
+
+@pytest.mark.parametrize("command", [("SHUTDOWN", "k"), ("NO.SUCH", "k"), ("LPUSH", "new", 1)])
+def test_a_replica_stops_at_a_write_that_it_cannot_apply(node, c, command):
+    stream = SYNCED + encode(("SET", "before", 1)) + encode(command) + encode(("SET", "after", 1))
+    primary = Primary(c)
+    primary.say_last(stream)
+    until(lambda: any(f":{primary.port}: " in line and "STOPPED" in line and command[1] in line for line in node.log_tail().splitlines()))
+    assert c.call("MGET", "before", "after") == [b"1", None] and info(c)["replica_stopped"] == "1" and not is_up(c)
+    c.pipeline([("CONFIG", "SET", "import-skip-refused", "yes"), ("REPLICAOF", "127.0.0.1", primary.port)])
+    assert primary.accept()[0] != ID
+    primary.say_last(stream)
+    c.call("CONFIG", "SET", "import-skip-refused", "no")
+    assert c.call("GET", "after") == b"1" and "SKIPPED a command about" in node.log_tail()
 
 
 def test_a_stream_of_redis_8_8_with_producers_and_released_entries(c):

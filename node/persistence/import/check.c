@@ -4,6 +4,7 @@
 #include "node/config/config.h"
 #include "node/persistence/import/import_priv.h"
 #include "shard/base/log.h"
+#include "shard/rdb/types.h"
 #include "shard/resp/parse.h"
 
 #define TELL_BYTES (4u << 20)
@@ -25,24 +26,10 @@ static bool fits(struct rdb_file *f)
                        f->db, config.databases, f->db + 1);
 }
 
-static void add_name(struct buf *why, struct bytes name)
-{
-    size_t shown = name.len < 80 ? name.len : 80;
-    buf_add_byte(why, '"');
-    for (size_t i = 0; i < shown; i++) {
-        uint8_t ch = name.data[i];
-        if (ch >= ' ' && ch < 127 && ch != '"' && ch != '\\')
-            buf_add_byte(why, ch);
-        else
-            buf_addf(why, "\\x%02x", ch);
-    }
-    buf_addf(why, "%s\"", shown < name.len ? "..." : "");
-}
-
-static void name_key(const struct rdb_file *f, struct buf *why)
+void import__name_key(const struct rdb_file *f, struct buf *why)
 {
     buf_addf(why, " (key ");
-    add_name(why, f->key);
+    import_add_name(why, f->key);
     buf_addf(why, " of database %u)", f->db);
 }
 
@@ -62,13 +49,16 @@ enum rc import__check_keys(struct import_check *c, const char *path, uint64_t *e
         in_key = what == RDB_KEY;
         if (!tell(c, &file, &told)) rc = RC_CLOSED;
         if (rc != RC_OK) break;
-        if (in_key && (!fits(&f) || !rdb_skip_value(&file.in, f.type))) break;
+        if (what == RDB_ABOUT) import_note_about(&import__plan.writer, f.key, f.value);
+        if (in_key && (!fits(&f) || !import_skip_value(&file.in, f.type))) break;
         in_key = false;
         what = rdb_next(&f);
     }
     if (rc == RC_OK && file.in.rc != RC_OK) {
         rc = import__explain(&file, why);
-        if (in_key) name_key(&f, why);
+        if (in_key) import__name_key(&f, why);
+        if (in_key && rc == RC_UNSUPPORTED && f.type == RDB_MODULE)
+            buf_addf(why, "; " IMPORT_NEXT_STEP);
     }
     *end_out = rdb_offset(&file.in);
     c->done += *end_out;
@@ -121,7 +111,9 @@ enum rc import__check_commands(struct import_check *c, const char *path, uint64_
         struct arena_mark mark = arena_mark(&args);
         uint64_t at = rdb_offset(&f.in);
         rc = import__next_command(&f, &args, &rq);
-        if (rc == RC_OK && !import__can_run(&f.in, at, &rq, &spec)) break;
+        if (rc == RC_OK && !import_may_skip(RC_UNSUPPORTED) &&
+            !import__can_run(&f.in, at, &rq, &spec))
+            break;
         if (rc == RC_OK && bytes_is(rq.argv[0], "multi")) in_multi = true;
         if (rc == RC_OK && bytes_is(rq.argv[0], "exec")) in_multi = false;
         arena_rewind(&args, mark);
@@ -135,8 +127,8 @@ enum rc import__check_commands(struct import_check *c, const char *path, uint64_
         rc = import__explain(&f, why);
     if (rc == RC_UNSUPPORTED && rq.argc > 1) {
         buf_addf(why, " (about ");
-        add_name(why, rq.argv[1]);
-        buf_addf(why, ")");
+        import_add_name(why, rq.argv[1]);
+        buf_addf(why, "); " IMPORT_NEXT_STEP);
     }
     c->done += f.in.size - from;
     arena_free(&args);

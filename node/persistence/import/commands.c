@@ -52,6 +52,7 @@ enum rc import__next_command(struct import_file *f, struct arena *args, struct r
         switch (resp_parse(&parser, &limits, args, in->at, have, out)) {
         case RESP_DONE:
             in->at += out->wire_bytes;
+            if (out->argc > 0) import_adapt(&import__plan.writer, out, args);
             if (out->argc > 0) return RC_OK;
             (void)rdb_fail(in, RC_CORRUPT, "a command without a name");
             return RC_CORRUPT;
@@ -137,7 +138,8 @@ struct replay {
     struct worker *worker;
     struct import_file *file;
     struct buf said;
-    uint64_t at; /* File offset of the current command. */
+    struct buf about; /* The key of the command that has failed. */
+    uint64_t at;      /* File offset of the current command. */
     uint8_t db;
 };
 
@@ -190,9 +192,26 @@ static bool run(struct replay *p, const struct resp_request *r)
     cross->home_ms = cross->others_ms = cross->home->run.now_ms = import_time_of(&rq);
     dispatch_run_held(cross, &rq, &reply);
     if (!reply.errored) return true;
-    return rdb_fail_at(&p->file->in, p->at, RC_CORRUPT, "%.*s is refused: %.*s",
-                       (int)r->argv[0].len, (const char *)r->argv[0].data,
+    bool may_pass = memcmp(p->said.data, "-OOM", 4) == 0 || memcmp(p->said.data, "-MIS", 4) == 0;
+    return rdb_fail_at(&p->file->in, p->at, may_pass ? RC_NOMEM : RC_CORRUPT,
+                       "%.*s is refused: %.*s", (int)r->argv[0].len, (const char *)r->argv[0].data,
                        (int)(p->said.len > 2 ? p->said.len - 2 : 0), (const char *)p->said.data);
+}
+
+static enum rc run_or_skip(struct replay *p, const struct resp_request *r)
+{
+    struct rdb_in *in = &p->file->in;
+    const uint8_t *next = in->at;
+    if (run(p, r)) return RC_OK;
+    struct bytes key = r->argv[r->argc > 1];
+    if (!import_may_skip(in->rc) || bytes_is(r->argv[0], "select")) {
+        import_add_name(&p->about, key);
+        return in->rc;
+    }
+    import_note_skipped("a command about", key, p->db, in->bad);
+    in->at = next;
+    in->rc = RC_OK;
+    return RC_OK;
 }
 
 static bool logs_behind(void)
@@ -216,7 +235,7 @@ static enum rc run_some(struct replay *p)
         struct arena_mark mark = arena_mark(&w->args);
         p->at = rdb_offset(&p->file->in);
         rc = import__next_command(p->file, &w->args, &r);
-        if (rc == RC_OK && !run(p, &r)) rc = p->file->in.rc;
+        if (rc == RC_OK) rc = run_or_skip(p, &r);
         arena_rewind(&w->args, mark);
     }
     cross_leave_all(w);
@@ -230,7 +249,7 @@ static enum rc run_file(struct worker *w, const struct import_part *part, uint64
     enum rc rc = import__open(&f, w->shard.io, part->path, why);
     if (rc != RC_OK) return rc;
     import__go_to(&f, part->from, part->to);
-    struct replay p = {.worker = w, .file = &f};
+    struct replay p = {.worker = w, .file = &f, .about.tag = MEM_NODE};
     buf_init(&p.said, MEM_NODE);
     while (rc == RC_OK) {
         rc = run_some(&p);
@@ -243,6 +262,10 @@ static enum rc run_file(struct worker *w, const struct import_part *part, uint64
     }
     *done += part->to - part->from;
     if (rc != RC_NOTFOUND && rc != RC_CLOSED) rc = import__explain(&f, why);
+    if (p.about.len > 0)
+        buf_addf(why, " (about %.*s)%s", (int)p.about.len, (const char *)p.about.data,
+                 rc == RC_CORRUPT ? "; " IMPORT_NEXT_STEP : "");
+    buf_free(&p.about);
     buf_free(&p.said);
     import__close(&f);
     return rc == RC_NOTFOUND ? RC_OK : rc;

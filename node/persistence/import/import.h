@@ -20,6 +20,29 @@ MUST_CHECK bool import_run(struct io *io, const sigset_t *signals);
 /* Runs a worker's share of import_run(). Returns false on shutdown. */
 MUST_CHECK bool import_follow(struct worker *w);
 
+/* ---- writer.c */
+
+struct import_writer {
+    bool deletes_empty_json; /* RedisJSON 8 deletes a document whose last member goes. */
+    bool knows_modules; /* The server has named its modules, so its own version does not count. */
+};
+/* Learns from an auxiliary field of the writer's RDB data. */
+void import_note_about(struct import_writer *w, struct bytes name, struct bytes value);
+/* Rewrites a command into one that does here what it did there. */
+struct resp_request;
+void import_adapt(const struct import_writer *w, struct resp_request *r, struct arena *arena);
+
+#define IMPORT_NEXT_STEP "`import-skip-refused yes` goes on without it"
+/* Tells whether the setting import-skip-refused lets a key or a command go that has failed so. */
+bool import_may_skip(enum rc rc);
+/* Lists it in the server log, and counts it. */
+void import_note_skipped(const char *what, struct bytes key, uint32_t db, const char *why);
+uint64_t import_skipped(void);
+/* Works like rdb_skip_value(). With that setting it also passes the values of unknown modules. */
+struct rdb_in;
+MUST_CHECK bool import_skip_value(struct rdb_in *in, uint8_t type);
+void import_add_name(struct buf *why, struct bytes name); /* Appends it quoted, and cut short. */
+
 /* Returns the clock value for a command that Redis has logged or replicated. It is usually 0, so
  * that no key counts as expired. */
 int64_t import_time_of(const struct request *rq);

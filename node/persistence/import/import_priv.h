@@ -68,6 +68,7 @@ struct import_plan {
     /* The source is an append-only file, so expired keys are loaded too: later commands may
      * depend on them. */
     bool as_of_log;
+    struct import_writer writer;
     char names[IMPORT_PATH_MAX];
     /* The RDB_COMMANDS entries (index definitions) that worker 0 finds among the keys and runs
      * afterwards. */
@@ -89,6 +90,9 @@ MUST_CHECK enum rc import__check_keys(struct import_check *c, const char *path, 
                                       struct buf *why);
 MUST_CHECK enum rc import__check_commands(struct import_check *c, const char *path, uint64_t from,
                                           uint64_t *end_out, struct buf *why);
+
+/* Appends the name of the last key, and what the operator can do about it. */
+void import__name_key(const struct rdb_file *f, struct buf *why);
 
 /* Reads the next command of a file, borrowed until the next call (commands.c). Returns
  * RC_NOTFOUND at the end of the file, or RC_AGAIN if the file ends inside the command. */

@@ -17,6 +17,7 @@ struct build {
     struct rdb_file rdb;
     int64_t now_ms;
     uint64_t turned_ns;
+    bool has_bad_key;
     uint64_t built, delayed; /* Keys built so far, and keys already charged with key-load-delay. */
 };
 
@@ -61,6 +62,17 @@ static enum rc put(struct build *b, const struct db_key *key, struct record *r)
     return rc;
 }
 
+static enum rc refuse_key(struct build *b, uint64_t value_offset)
+{
+    struct rdb_in *in = &b->file.in;
+    b->has_bad_key = !import_may_skip(in->rc);
+    if (b->has_bad_key) return in->rc;
+    import_note_skipped("the key", b->rdb.key, b->rdb.db, in->bad);
+    in->rc = RC_OK;
+    import__go_to(&b->file, value_offset, in->size);
+    return import_skip_value(in, b->rdb.type) ? RC_OK : in->rc;
+}
+
 static enum rc take_key(struct build *b)
 {
     struct rdb_file *f = &b->rdb;
@@ -70,8 +82,9 @@ static enum rc take_key(struct build *b)
     bool mine = slot_shard(key.slot, b->worker->shard.count) == b->worker->index;
     bool gone = f->expire_ms != -1 && f->expire_ms <= b->now_ms && !import__plan.as_of_log &&
                 !temporal_records(&b->worker->shard, &key);
-    if (!mine || gone) return rdb_skip_value(in, f->type) ? RC_OK : in->rc;
-    if (!rdb_load_value(in, f->type, f->key, f->expire_ms, &r)) return in->rc;
+    if (!mine || gone) return import_skip_value(in, f->type) ? RC_OK : in->rc;
+    uint64_t value_offset = rdb_offset(in);
+    if (!rdb_load_value(in, f->type, f->key, f->expire_ms, &r)) return refuse_key(b, value_offset);
     return r == NULL ? RC_OK : put(b, &key, r);
 }
 
@@ -161,6 +174,10 @@ enum rc import__keys(struct worker *w, struct buf *why)
     b.file.in.may_seek = true;
     rc = take_keys(&b);
     if (rc != RC_OK && rc != RC_CLOSED) rc = import__explain(&b.file, why);
+    if (b.has_bad_key) {
+        import__name_key(&b.rdb, why);
+        buf_addf(why, "; " IMPORT_NEXT_STEP);
+    }
     import__close(&b.file);
     return rc;
 }

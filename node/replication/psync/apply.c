@@ -1,6 +1,5 @@
 /* node/replication/psync/apply.c: runs a primary's commands and WAL records on worker 0, with
- * all shards paused (see apply.h). It accepts only writes and publishes, and counts the rest as
- * refused. */
+ * all shards paused (see apply.h). It accepts only writes and publishes, and refuses the rest. */
 #include "node/replication/psync/apply.h"
 
 #include <stdio.h>
@@ -17,27 +16,26 @@
 
 #define REPLY_KEEP_BYTES (64u << 10)
 
-#define WARN_EVERY_MS 5000u
-
 static _Atomic uint64_t refusals;
+static char refusal[200];
 
 uint64_t apply_refusals(void)
 {
     return atomic_load(&refusals);
 }
 
+const char *apply_last_refusal(void)
+{
+    return refusal;
+}
+
 static enum rc refuse(const struct worker *w, enum rc rc, struct bytes name, struct bytes why)
 {
     assert(w->index == 0 && rc != RC_OK);
-    static uint64_t quiet_until_ms;
-    uint64_t now_ms = reactor_mono_ms(&w->shard.reactor);
     atomic_fetch_add(&refusals, 1);
-    if (now_ms < quiet_until_ms) return rc;
-    quiet_until_ms = now_ms + WARN_EVERY_MS;
-    log_warning("replication",
-                "%.*s{name} of the primary was not applied, so the data may differ: %.*s{reason}",
-                (int)(name.len < 40 ? name.len : 40), (const char *)name.data,
-                (int)(why.len < 200 ? why.len : 200), (const char *)why.data);
+    (void)snprintf(refusal, sizeof refusal, "%.*s is refused: %.*s",
+                   (int)(name.len < 40 ? name.len : 40), (const char *)name.data,
+                   (int)(why.len < 140 ? why.len : 140), (const char *)why.data);
     return rc;
 }
 

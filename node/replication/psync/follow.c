@@ -158,6 +158,14 @@ bool follow_primary(struct role_primary *out)
     return u != NULL;
 }
 
+bool follow_is_stopped(void)
+{
+    (void)pthread_mutex_lock(&lock);
+    bool is = current != NULL && atomic_load(&current->is_stopped);
+    (void)pthread_mutex_unlock(&lock);
+    return is;
+}
+
 bool follow_reconnect(void)
 {
     (void)pthread_mutex_lock(&lock);
@@ -181,7 +189,8 @@ static void change_primary(struct call *c)
         reply_error(c->reply, "ERR Invalid master port");
     } else if (!replication_read_host(c->argv[1], host)) {
         reply_error(c->reply, "ERR Invalid master host: give a host name or an address");
-    } else if (port == replication_opts.port && strcasecmp(host, replication_opts.host) == 0) {
+    } else if (port == replication_opts.port && strcasecmp(host, replication_opts.host) == 0 &&
+               !follow_is_stopped()) {
         reply_status(c->reply, "OK Already connected to specified master");
     } else {
         follow_start(host, port, false);

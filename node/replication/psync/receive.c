@@ -118,6 +118,18 @@ static bool wait_for_shards(struct receiver *r, uint32_t batches_max)
     return rc == RC_OK ? ok : upstream_fail(r->u, "a key cannot be stored: %s", rc_text(rc));
 }
 
+static bool refuse_key(struct receiver *r)
+{
+    struct buf name = {.tag = MEM_NODE};
+    import_add_name(&name, r->file.key);
+    (void)upstream_fail(
+        r->u, "its snapshot is refused: %s (key %.*s)%s", r->in.bad, (int)name.len,
+        (const char *)name.data,
+        r->in.rc == RC_UNSUPPORTED && r->file.type == RDB_MODULE ? "; " IMPORT_NEXT_STEP : "");
+    buf_free(&name);
+    return false;
+}
+
 static bool take_key(struct receiver *r)
 {
     const struct rdb_file *f = &r->file;
@@ -134,7 +146,9 @@ static bool take_key(struct receiver *r)
     buf_add_bytes(&b->bytes, f->key);
     drop_read(r);
     struct bytes rewritten = {0};
-    if (!rdb_pass_value(&r->file, &rewritten)) return false;
+    if (!(f->type == RDB_MODULE ? import_skip_value(&r->in, f->type)
+                                : rdb_pass_value(&r->file, &rewritten)))
+        return refuse_key(r);
     const uint8_t *value = rewritten.data != NULL ? rewritten.data : upstream_unread(r->u).data;
     k.value_len = rewritten.data != NULL ? rewritten.len : (size_t)(r->in.at - value);
     if (rewritten.data != NULL) k.type = RDB_HASH;
@@ -166,6 +180,7 @@ static void take_record(struct receiver *r, struct bytes field)
 static bool take_about(struct receiver *r)
 {
     int64_t db;
+    import_note_about(&r->u->writer, r->file.key, r->file.value);
     if (bytes_is(r->file.key, DUMP_RECORD)) take_record(r, r->file.value);
     if (!bytes_is(r->file.key, "repl-stream-db") || !num_parse_i64(r->file.value, &db)) return true;
     r->u->db = (uint8_t)(db < 0 ? 0 : db);
@@ -225,6 +240,9 @@ static bool load_each(struct worker *w, const struct buf *texts,
     rdb_in_init(&in, buf_bytes(texts));
     while (ok && in.at < in.end) {
         enum rc rc = rdb_take_text(&in, RDB_PASSING, &text) ? load(w, text) : in.rc;
+        if (rc != RC_OK)
+            log_warning("replication", "a definition of the primary is NOT taken over: %s{reason}",
+                        apply_last_refusal());
         ok = rc == RC_OK || rc == RC_INVALID;
     }
     rdb_in_free(&in);
@@ -241,9 +259,10 @@ static bool load_commands(struct worker *w, struct bytes commands)
         const struct bytes *words = (const void *)argv.data;
         rc = apply_words(w, 0, words, argc);
         if (rc == RC_INVALID)
-            log_warning("replication", "%.*s{name} %.*s{object} of the primary is NOT taken over",
+            log_warning("replication",
+                        "%.*s{name} %.*s{object} of the primary is NOT taken over: %s{reason}",
                         (int)words[0].len, (const char *)words[0].data, (int)words[1].len,
-                        (const char *)words[1].data);
+                        (const char *)words[1].data, apply_last_refusal());
     }
     buf_free(&argv);
     return rc != RC_NOMEM;

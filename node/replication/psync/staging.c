@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include "node/config/config.h"
+#include "node/persistence/import/import.h"
 #include "node/replication/options.h"
 #include "node/replication/part.h"
 #include "node/replication/psync/apply.h"
@@ -78,6 +79,22 @@ void staging_send(uint32_t shard, struct staged_batch *b)
     replication_wake(UINT64_C(1) << shard, WAKE_STAGING);
 }
 
+static bool skip_key(const struct staged_key *k, struct rdb_in *in)
+{
+    if (import_may_skip(in->rc)) {
+        import_note_skipped("the key", k->key.name, k->key.db - staging_db(0), in->bad);
+        in->rc = RC_OK;
+        return true;
+    }
+    struct buf name = {.tag = MEM_NODE};
+    import_add_name(&name, k->key.name);
+    log_warning("replication",
+                "the key %.*s{key} of the primary is refused: %s{error}; " IMPORT_NEXT_STEP,
+                (int)name.len, (const char *)name.data, in->bad);
+    buf_free(&name);
+    return false;
+}
+
 static enum rc build_key(struct shard *s, struct staged_key *k, struct rdb_in *in)
 {
     assert(slot_shard(k->key.slot, s->count) == s->index);
@@ -87,10 +104,8 @@ static enum rc build_key(struct shard *s, struct staged_key *k, struct rdb_in *i
     k->key.name.data = in->at;
     in->at += k->key.name.len;
     const uint8_t *end = in->at + k->value_len;
-    if (!rdb_load_value(in, k->type, k->key.name, k->expire_ms, &r)) {
-        log_warning("replication", "a value of the primary is refused: %s{error}", in->bad);
+    if (!rdb_load_value(in, k->type, k->key.name, k->expire_ms, &r) && !skip_key(k, in))
         return in->rc;
-    }
     in->at = end;
     if (r == NULL) return RC_OK;
     db_touch(r, now_ms, &s->rng);

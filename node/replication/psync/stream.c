@@ -134,6 +134,26 @@ static enum rc run_step(struct worker *w, const struct step *s)
     return RC_OK;
 }
 
+/* Returns true if the replica may go on without the step. An index is no data, and Moon does without one that it refuses. */
+static bool skip_step(struct upstream *u, const struct step *s)
+{
+    const struct request *rq = &s->rq;
+    struct bytes about = s->kind == STEP_REQUEST ? rq->argv[rq->argc > 1] : BYTES_LIT("");
+    bool is_of_index =
+        rq->spec != NULL && rq->spec->keys.first == 0 && strcmp(rq->spec->group, "search") == 0;
+    if (is_of_index || import_may_skip(RC_INVALID)) {
+        import_note_skipped("a command about", about, rq->key.db, apply_last_refusal());
+        return true;
+    }
+    struct buf name = {.tag = MEM_NODE};
+    import_add_name(&name, about);
+    (void)upstream_fail(u, "%s (about %.*s)", apply_last_refusal(), (int)name.len,
+                        (const char *)name.data);
+    buf_free(&name);
+    atomic_store(&u->is_stopped, true);
+    return false;
+}
+
 static enum job_result run_steps(struct worker *w, struct upstream *u, void *arg)
 {
     struct stream_reader *r = arg;
@@ -147,10 +167,11 @@ static enum job_result run_steps(struct worker *w, struct upstream *u, void *arg
     do {
         assert(r->done < count);
         if (r->done % EXEC_KEYS_AHEAD == 0) prefetch(steps + r->done, count - r->done);
-        enum rc rc = run_step(w, &steps[r->done++]);
-        lost |= rc != RC_OK && rc != RC_INVALID;
-    } while (w->cross.in_tx ||
-             (r->done < ready && clock_ticks_to_ns(w->shard.ticks - begin_ticks) < SLICE_NS));
+        const struct step *step = &steps[r->done++];
+        enum rc rc = run_step(w, step);
+        lost |= rc != RC_OK && (rc != RC_INVALID || !skip_step(u, step));
+    } while (w->cross.in_tx || (!lost && r->done < ready &&
+                                clock_ticks_to_ns(w->shard.ticks - begin_ticks) < SLICE_NS));
     const struct step *last = &steps[r->done - 1];
     backlog_lock();
     assert(backlog.relays && u->offset == backlog.ring.end);
@@ -211,6 +232,7 @@ static bool plan_step(struct stream_reader *r, struct resp_request c, struct ste
         s->kind = bytes_is(c.argv[0], "multi") ? STEP_MULTI : STEP_EXEC;
         return true;
     }
+    import_adapt(&r->u->writer, &c, &r->args);
     struct bytes name = c.argv[0];
     s->rq = apply_prepare(r->u->db, c.argv, c.argc);
     if (bytes_is(name, "select")) return select_db(r->u, &c);

@@ -13,6 +13,7 @@
 #include "node/replication/psync/feed.h"
 #include "node/replication/psync/staging.h"
 #include "shard/base/log.h"
+#include "shard/resp/fields.h"
 #include "shard/rt/tls.h"
 
 #define POLL_MS 20
@@ -139,6 +140,28 @@ static bool offer(struct upstream *u, const char *name, const char *value)
     return exchange(u, reply);
 }
 
+/* The versions of the modules decide some rules. A primary may refuse to tell them. */
+static bool ask_modules(struct upstream *u)
+{
+    char line[256];
+    uint64_t bytes, version;
+    LINK_ADD(&u->link, BYTES_LIT("INFO"), BYTES_LIT("modules"));
+    if (!link_send(&u->link)) return upstream_fail(u, "%s", u->link.error);
+    if (!upstream_line(u, line)) return false;
+    if (line[0] != '$' || !num_parse_u64(bytes_of(line + 1), &bytes)) return true;
+    if (bytes > KEEP_BYTES) return upstream_fail(u, "it answers INFO with %s", line);
+    while (upstream_unread(u).len < bytes + 2)
+        if (!upstream_receive(u)) return false;
+    struct bytes rest = bytes_view(upstream_unread(u).data, bytes), name, module;
+    while (fields_next(&rest, &name, &module))
+        if (bytes_is(fields_item_text(module, "name"), "ReJSON") &&
+            num_parse_u64(fields_item_text(module, "ver"), &version))
+            u->writer = (struct import_writer){.deletes_empty_json = version >= 80000,
+                                               .knows_modules = true};
+    u->link.used += bytes + 2;
+    return true;
+}
+
 static bool introduce(struct upstream *u)
 {
     char port[NUM_I64_TEXT_MAX];
@@ -240,7 +263,8 @@ static bool run_connection(struct upstream *u)
     assert(u->error[0] == 0 && atomic_load(&u->state) == ROLE_CONNECT);
     bool full = false;
     atomic_store(&u->state, ROLE_CONNECTING);
-    bool ok = open_link(u) && authenticate(u) && introduce(u) && ask_psync(u, &full);
+    bool ok =
+        open_link(u) && authenticate(u) && ask_modules(u) && introduce(u) && ask_psync(u, &full);
     if (u->failover && !upstream_call(u, end_failover, &ok)) return false;
     if (!ok || (full && !upstream_load(u)) || !upstream_call(u, link_up, NULL)) return false;
     log_notice("replication", "following %s{host}:%u{port} after a %s{kind}", u->host, u->port,
@@ -253,7 +277,9 @@ static bool run_connection(struct upstream *u)
 void upstream_run(struct upstream *u)
 {
     for (int64_t wait_ms = 0;;) {
-        for (int64_t ms = 0; (ms < wait_ms || node_loading()) && upstream_goes_on(u); ms += POLL_MS)
+        for (int64_t ms = 0;
+             (ms < wait_ms || node_loading() || atomic_load(&u->is_stopped)) && upstream_goes_on(u);
+             ms += POLL_MS)
             (void)usleep(POLL_MS * 1000);
         atomic_store(&u->interrupted, false);
         if (!upstream_goes_on(u)) return;
@@ -261,8 +287,11 @@ void upstream_run(struct upstream *u)
         if (wait_ms > RETRY_MS_MAX) wait_ms = RETRY_MS_MAX;
         link_close(&u->link);
         if (upstream_goes_on(u) && strcmp(u->error, u->logged) != 0)
-            log_warning("replication", "primary %s{host}:%u{port}: %s{error}; trying again",
-                        u->host, u->port, u->error);
+            log_warning("replication", "primary %s{host}:%u{port}: %s{error}; %s{next}", u->host,
+                        u->port, u->error,
+                        atomic_load(&u->is_stopped) ? "this replica has STOPPED. REPLICAOF starts "
+                                                      "a full sync, and " IMPORT_NEXT_STEP
+                                                    : "trying again");
         memcpy(u->logged, u->error, sizeof u->logged);
         u->error[0] = 0;
         if (!upstream_call(u, link_down, NULL)) return;

@@ -4,6 +4,7 @@
 #ifndef MOON_NODE_REPLICATION_PSYNC_UPSTREAM_H
 #define MOON_NODE_REPLICATION_PSYNC_UPSTREAM_H
 
+#include "node/persistence/import/import.h"
 #include "node/replication/options.h"
 #include "node/replication/psync/backlog.h"
 #include "node/replication/psync/follow.h"
@@ -21,12 +22,14 @@ struct upstream {
     _Atomic uint32_t state; /* An enum role_link. */
     _Atomic int64_t heard_ms, down_ms;
     _Atomic uint64_t sync_bytes;
+    atomic_bool is_stopped; /* A write could not be applied. Only REPLICAOF starts again. */
     /* The pending job, guarded by the lock in follow.c. */
     upstream_job *job;
     void *job_arg;
     /* Only the link thread and its jobs use the fields below. */
     struct link link;
     struct replication_opts opts;
+    struct import_writer writer;
     bool failover;
     char id[REPL_ID_LEN + 1]; /* The replication ID, or empty if there is no stream to continue. */
     uint64_t offset;
