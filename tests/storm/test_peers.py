@@ -1,0 +1,142 @@
+"""Whatever real Redis and Valkey servers make of the storm's commands arrives equal in Moon by every way, and goes back equal.
+
+A second server of the peer takes the same ways. A key that it does not get equal either shows a fault of the peer, and is left out."""
+import contextlib
+import os
+import shutil
+import subprocess
+import time
+
+import pytest
+
+from digest import SHORT_TIMES_SECONDS, differences
+from grammar import Draw, Table, text_of
+from moonlib.psync import catch_up, follow, info
+from moonlib.resp import ReplyError
+from moonlib.server import StartFailed, dying_with_us, moonctl_binary, start_moon
+from moonlib.together import until
+from peers import start_peer, values
+
+FIRST_SEED, SEEDS = int(os.environ.get("MOON_STORM_SEED", "1")), int(os.environ.get("MOON_STORMS", "200"))
+COMMANDS = 400  # This many come before the snapshots, and as many after.
+MOON = {"shards": 2, "args": ["--enable-debug-command", "yes"]}
+LEFT_OUT = {
+    "bf.loadchunk": "a chunk of another filter ends Redis", "cf.loadchunk": "a chunk of another filter ends Redis",
+    "ts.del": "Redis opens a closed bucket again, and drops it from the destination until it closes once more",
+}
+
+
+def names_of_writes(table, peer):
+    rows = peer.call("COMMAND", "INFO", *table.names)
+    return [name for name, row in zip(table.names, rows) if row and (b"write" in row[2] or name in ("eval", "fcall", "function|load"))
+            and name not in LEFT_OUT and text_of(table.docs[name], b"group") != "search"]
+
+
+def commands(draw):
+    for command in (draw.command() for _ in range(COMMANDS)):
+        is_untimed = command[0] in ("TS.INCRBY", "TS.DECRBY") and "TIMESTAMP" not in command  # Each copy would take its own clock.
+        yield [*command[:3], "TIMESTAMP", draw.word("timeseries timestamp"), *command[3:]] if is_untimed else command
+
+
+def restored(source, target):
+    target.call("FLUSHALL")
+    for db in (1, 0):
+        source.call("SELECT", db)
+        target.call("SELECT", db)
+        for key in source.call("KEYS", "*"):
+            target.pipeline([("RESTORE", key, max(source.call("PEXPIRETIME", key), 0), source.call("DUMP", key), "ABSTTL")])
+    return values(target)
+
+
+class Ways:
+    def __init__(self, stack, peer, folder):
+        self.peer, self.folder = peer, folder
+        self.source, self.twin = stack.enter_context(start_peer(peer, "--appendonly", "yes", "--appendfsync", "no")), stack.enter_context(start_peer(peer))
+        self.replica, self.target = (stack.enter_context(start_moon(**MOON)) for _ in range(2))
+        self.s, self.t, self.r, self.m = (server.client() for server in (self.source, self.twin, self.replica, self.target))
+        self.table = Table(self.target.client(resp=3))
+        names = names_of_writes(self.table, self.s)
+        self.table.names, self.table.weights = names, [self.table.weights[self.table.names.index(name)] for name in names]
+
+    def is_saved(self):
+        facts = info(self.s, "persistence")
+        return facts["aof_rewrite_in_progress"] == facts["aof_rewrite_scheduled"] == facts["rdb_bgsave_in_progress"] == "0"
+
+    def started_on(self, name):
+        shutil.rmtree(self.folder, ignore_errors=True)
+        self.folder.mkdir()
+        (shutil.copytree if name == "appendonlydir" else shutil.copy)(os.path.join(self.source.folder, name), self.folder / name)
+        return start_moon(folder=self.folder, appendonly="yes", **MOON)
+
+    @contextlib.contextmanager
+    def importing(self):
+        self.m.pipeline([("SITE", "OPEN"), ("FLUSHALL",), ("FUNCTION", "FLUSH")])
+        words = [moonctl_binary(), "import", "follow", f"redis://127.0.0.1:{self.source.port}", "-p", self.target.port, "--replace-live", "--yes"]
+        with subprocess.Popen(dying_with_us(words), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as tool:
+            try:
+                said = ""
+                while "changes follow" not in said:
+                    said += (line := tool.stdout.readline())
+                    assert line, said
+                yield tool
+            finally:
+                tool.terminate()
+
+    def by_streams(self, draw):
+        """Returns what the peer has, what its own replica has, and what Moon has by each way."""
+        for client in (self.t, self.r):
+            client.call("REPLICAOF", "NO", "ONE")
+        self.s.pipeline([("FLUSHALL",), *commands(draw), ("BGREWRITEAOF",)])
+        for client in (self.t, self.r):
+            follow(client, self.source.port)
+        with self.importing() as tool:
+            self.s.pipeline(list(commands(draw)))
+            time.sleep(SHORT_TIMES_SECONDS)
+            values(self.s)  # Reading deletes what has expired.
+            self.s.call("SET", "mark", mark := str(draw.rng.random()).encode())
+            until(lambda: self.r.call("GET", "mark") == mark or info(self.r)["replica_stopped"] == "1")
+            assert info(self.r)["replica_stopped"] == "0", self.replica.log_tail()[-500:]
+            until(lambda: self.m.call("GET", "mark") == mark or tool.poll() is not None)
+            assert tool.poll() is None, tool.stdout.read()
+            catch_up(self.s, self.t, self.r, self.m)
+        until(self.is_saved)
+        with self.started_on("appendonlydir") as node:
+            return values(self.s), values(self.t), {"log": values(node.client()), "replica": values(self.r), "follow": values(self.m)}
+
+    def by_snapshots(self):
+        self.t.call("REPLICAOF", "NO", "ONE")
+        self.r.call("REPLICAOF", "NO", "ONE")
+        self.s.call("SAVE")
+        wanted, twins = values(self.s), restored(self.s, self.t)
+        with self.started_on("dump.rdb") as node:
+            ways = {"dump": values(node.client()), "RESTORE": restored(self.s, self.r)}
+            exported = self.folder / "back"
+            exported.mkdir()
+            subprocess.run([moonctl_binary(), "export", "rdb", exported / "dump.rdb", "-p", str(node.port), "--for", "redis8"], check=True, capture_output=True)
+            with start_peer(self.peer, folder=exported) as back:
+                ways["export"] = values(back.client())
+        return wanted, twins, ways
+
+
+def faults(wanted, twins, ways):
+    spoiled = {key for key in {*wanted, *twins} if wanted.get(key) != twins.get(key)}
+    for way, found in ways.items():
+        yield from differences(*({key: value for key, value in each.items() if key not in spoiled} for each in (wanted, found)), way)
+
+
+@pytest.mark.full
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("peer", ["redis", "valkey"])
+def test_what_a_peer_writes_arrives_equal(peer, tmp_path):
+    found = []
+    with contextlib.ExitStack() as stack:
+        ways = Ways(stack, peer, tmp_path / "node")
+        for seed in range(FIRST_SEED, FIRST_SEED + SEEDS):
+            try:
+                new = [*faults(*ways.by_streams(Draw(ways.table, seed))), *faults(*ways.by_snapshots())]
+            except (AssertionError, ReplyError, StartFailed, subprocess.CalledProcessError) as error:
+                new = [str(error)[-700:]]
+            found += new
+            for fault in new:
+                print(f"seed {seed}: {fault}", flush=True)
+    assert not found, f"{len(found)} differences"
