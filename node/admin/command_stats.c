@@ -3,6 +3,7 @@
 #include <stdio.h>
 
 #include "node/admin/info.h"
+#include "node/admin/slowlog.h"
 #include "node/commands.h"
 
 void commandstats_info(struct info_writer *w, const struct info_sums *t)
@@ -18,13 +19,19 @@ void commandstats_info(struct info_writer *w, const struct info_sums *t)
             s.failed += stat_get(&one->failed);
         }
         if (s.calls == 0 && s.rejected == 0) continue;
-        char name[80];
+        char name[80], slow[128] = "";
+        struct slowlog_totals l = slowlog_totals_of(id);
+        if (l.count > 0)
+            (void)snprintf(slow, sizeof slow,
+                           ",slowlog_count=%llu,slowlog_time_ms_sum=%.2f,slowlog_time_ms_max=%.2f",
+                           (unsigned long long)l.count, (double)l.sum_us / 1000,
+                           (double)l.max_us / 1000);
         double usec = (double)clock_ticks_to_ns(s.ticks) / 1000;
         (void)snprintf(name, sizeof name, "cmdstat_%s", commands_full_name(commands_by_id(id)));
         info_fmt(w, name,
-                 "calls=%llu,usec=%.0f,usec_per_call=%.2f,rejected_calls=%llu,failed_calls=%llu",
+                 "calls=%llu,usec=%.0f,usec_per_call=%.2f,rejected_calls=%llu,failed_calls=%llu%s",
                  (unsigned long long)s.calls, usec, s.calls > 0 ? usec / (double)s.calls : 0.0,
-                 (unsigned long long)s.rejected, (unsigned long long)s.failed);
+                 (unsigned long long)s.rejected, (unsigned long long)s.failed, slow);
     }
 }
 

@@ -4,6 +4,7 @@
 
 #include <stdio.h>
 
+#include "node/admin/slowlog.h"
 #include "node/commands.h"
 #include "node/config/config_priv.h"
 #include "node/config/tls.h"
@@ -416,6 +417,7 @@ static void reset_part(struct worker *w, void *arg, struct buf *out)
 static void run_resetstat(struct call *c)
 {
     authority->reset_denials();
+    slowlog_reset_totals();
     worker_everywhere(c, reset_part, everywhere_reply_ok, NULL);
 }
 

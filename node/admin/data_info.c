@@ -4,7 +4,9 @@
 
 #include "node/admin/info.h"
 #include "node/admin/memory.h"
+#include "node/admin/slowlog.h"
 #include "node/client_evict.h"
+#include "node/commands.h"
 #include "node/config/config.h"
 #include "node/conn_memory.h"
 #include "shard/base/budget.h"
@@ -98,6 +100,19 @@ void memory_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "lazyfreed_objects", t->s.lazy_freed);
 }
 
+static void slow_commands_info(struct info_writer *w)
+{
+    struct slowlog_totals all = {.count = 0};
+    for (uint32_t id = 0; id < commands_count(); id++) {
+        struct slowlog_totals t = slowlog_totals_of(id);
+        all = (struct slowlog_totals){all.count + t.count, all.sum_us + t.sum_us,
+                                      t.max_us > all.max_us ? t.max_us : all.max_us};
+    }
+    info_u64(w, "slowlog_commands_count", all.count);
+    info_fmt(w, "slowlog_commands_time_ms_max", "%.2f", (double)all.max_us / 1000);
+    info_fmt(w, "slowlog_commands_time_ms_sum", "%.2f", (double)all.sum_us / 1000);
+}
+
 void keys_info(struct info_writer *w, const struct info_sums *t)
 {
     info_u64(w, "expired_subkeys", t->s.expired_fields);
@@ -113,6 +128,7 @@ void keys_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "active_defrag_cycles", compaction.cycles);
     info_u64(w, "active_defrag_cpu_milliseconds", compaction.spent_ns / 1000000);
     info_u64(w, "active_defrag_slice_max_usec", compaction.slice_ns_max / 1000);
+    slow_commands_info(w);
 }
 
 void keyspace_info(struct info_writer *w, const struct info_sums *t)

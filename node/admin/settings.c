@@ -61,6 +61,8 @@ static const struct directive rows[] = {
     FROM("commandlog-request-larger-than", SLOWLOG_LARGE_REQUEST, "1048576", NONE),
     FROM("commandlog-reply-larger-than", SLOWLOG_LARGE_REPLY, "1048576", NONE),
     MAX_LEN("slowlog-max-len", SLOWLOG_SLOW, ALSO("commandlog-slow-execution-max-len")),
+    U32("slowlog-entry-max-argc", slowlog_opts.args_max, "32", 2, INT32_MAX, LIVE),
+    U32("slowlog-entry-max-string-len", slowlog_opts.arg_bytes_max, "128", 1, INT32_MAX, LIVE),
     MAX_LEN("commandlog-large-request-max-len", SLOWLOG_LARGE_REQUEST, NONE),
     MAX_LEN("commandlog-large-reply-max-len", SLOWLOG_LARGE_REPLY, NONE),
     {.name = "latency-monitor-threshold", .type = CONFIG_I64, LIVE, .preset = "0", .target = &latency_opts.threshold_ms, .max = INT64_MAX, .applied = slowlog_apply},

@@ -7,6 +7,7 @@
  * reply, because only that worker knows the client's address and name. */
 #include "node/admin/slowlog.h"
 
+#include <pthread.h>
 #include <stdio.h>
 
 #include "node/admin/hotkeys.h"
@@ -14,9 +15,6 @@
 #include "node/admin/spans.h"
 #include "node/commands.h"
 #include "node/text.h"
-
-#define ARGS_MAX 32u /* As in Redis, the last shown argument says how many more there were. */
-#define ARG_BYTES_MAX 128u
 
 struct entry {
     struct entry *newer, *older;
@@ -38,6 +36,38 @@ static _Atomic uint64_t next_id[SLOWLOG_KINDS];
 static struct slowlog *log_of(const struct worker *w)
 {
     return part_state(w, slowlog);
+}
+
+/* ---- The totals of slow commands, by command id */
+
+static pthread_mutex_t totals_lock = PTHREAD_MUTEX_INITIALIZER;
+static struct buf totals = {.tag = MEM_NODE};
+
+static void add_to_totals(uint32_t command_id, uint64_t us)
+{
+    (void)pthread_mutex_lock(&totals_lock);
+    while (totals.len <= command_id * sizeof(struct slowlog_totals))
+        buf_add(&totals, &(struct slowlog_totals){.count = 0}, sizeof(struct slowlog_totals));
+    struct slowlog_totals *t = (struct slowlog_totals *)(void *)totals.data + command_id;
+    *t = (struct slowlog_totals){t->count + 1, t->sum_us + us, us > t->max_us ? us : t->max_us};
+    (void)pthread_mutex_unlock(&totals_lock);
+}
+
+struct slowlog_totals slowlog_totals_of(uint32_t command_id)
+{
+    struct slowlog_totals t = {.count = 0};
+    (void)pthread_mutex_lock(&totals_lock);
+    if (command_id * sizeof t < totals.len)
+        memcpy(&t, totals.data + command_id * sizeof t, sizeof t);
+    (void)pthread_mutex_unlock(&totals_lock);
+    return t;
+}
+
+void slowlog_reset_totals(void)
+{
+    (void)pthread_mutex_lock(&totals_lock);
+    buf_free(&totals);
+    (void)pthread_mutex_unlock(&totals_lock);
 }
 
 /* ---- Recording notable commands */
@@ -62,22 +92,24 @@ static void trim(struct entries *log, uint32_t count_max)
 
 static void add_arg(struct reply *r, struct bytes arg)
 {
-    if (arg.len <= ARG_BYTES_MAX) {
+    size_t bytes_max = slowlog_opts.arg_bytes_max;
+    if (arg.len <= bytes_max) {
         reply_bulk(r, arg);
         return;
     }
     char more[48];
-    int len = snprintf(more, sizeof more, "... (%zu more bytes)", arg.len - ARG_BYTES_MAX);
-    uint8_t *to = reply_bulk_space(r, ARG_BYTES_MAX + (size_t)len);
-    memcpy(to, arg.data, ARG_BYTES_MAX);
-    memcpy(to + ARG_BYTES_MAX, more, (size_t)len);
+    int len = snprintf(more, sizeof more, "... (%zu more bytes)", arg.len - bytes_max);
+    uint8_t *to = reply_bulk_space(r, bytes_max + (size_t)len);
+    memcpy(to, arg.data, bytes_max);
+    memcpy(to + bytes_max, more, (size_t)len);
 }
 
 static void add_args(struct reply *r, const struct request *rq)
 {
-    bool all = rq->argc <= ARGS_MAX;
-    uint32_t shown = all ? rq->argc : ARGS_MAX - 1;
-    reply_array(r, all ? shown : ARGS_MAX);
+    uint32_t args_max = slowlog_opts.args_max;
+    bool all = rq->argc <= args_max;
+    uint32_t shown = all ? rq->argc : args_max - 1;
+    reply_array(r, all ? shown : args_max);
     for (uint32_t i = 0; i < shown; i++)
         add_arg(r, commands_is_secret(rq, i) ? BYTES_LIT("(redacted)") : rq->argv[i]);
     if (all) return;
@@ -210,6 +242,7 @@ static void keep(struct worker *w, const struct request *rq, enum slowlog_kind k
     struct slow_note *n = note_new(rq, kind, amount);
     part_use(PART_slowlog);
     n->of = w->running_for;
+    if (kind == SLOWLOG_SLOW) add_to_totals(rq->spec->id, amount);
     if (kind == SLOWLOG_SLOW && spans_opts.endpoint[0] != 0) n->span = span_new(w, rq, amount);
     if (w->running != NULL || n->of.id == 0)
         keep_note(w, w->running, n);
@@ -275,6 +308,7 @@ static bool open_part(struct worker *w)
 static void close_part(struct worker *w)
 {
     w->shard.on_notable = NULL;
+    slowlog_reset_totals();
     take_notes(w);
     for (enum slowlog_kind kind = 0; kind < SLOWLOG_KINDS; kind++)
         slowlog_clear(w, kind);

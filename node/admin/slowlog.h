@@ -12,6 +12,7 @@ extern struct slowlog_opts {
     /* The threshold in microseconds or bytes; -1 turns that log off. */
     int64_t from[SLOWLOG_KINDS];
     uint32_t max_len[SLOWLOG_KINDS];
+    uint32_t args_max, arg_bytes_max; /* The last shown argument says how many more there were. */
 } slowlog_opts;
 /* slowlog_tell_from() sets the one listener that is also called for every command that takes at
  * least `ns`, on the thread that ran it. Any thread may set it. */
@@ -20,6 +21,13 @@ struct shard;
 typedef void slowlog_listener(struct shard *s, const struct request *rq, uint64_t ns);
 void slowlog_tell_from(uint64_t ns, slowlog_listener *listener);
 void slowlog_apply(void); /* Call after changing `from` or the latency monitor's threshold. */
+
+/* The slow commands since the last CONFIG RESETSTAT. Any thread may ask for them. */
+struct slowlog_totals {
+    uint64_t count, sum_us, max_us;
+};
+struct slowlog_totals slowlog_totals_of(uint32_t command_id);
+void slowlog_reset_totals(void);
 
 /* ---- Functions for slowlog_cmd.c. Call them on the thread of worker w. */
 

@@ -69,7 +69,9 @@ static void tell_of_fields(const struct exec_event *e, struct bytes scope, uint3
         add_fields(&text, &e->fields);
         publish(e, scope, "subkeyevent", name, buf_bytes(&text));
     }
-    if (wanted & FIELDS_BY_ITEM) publish_items(e, scope, &text);
+    /* A newline in the key would make the channel ambiguous. */
+    if ((wanted & FIELDS_BY_ITEM) && memchr(e->key.name.data, '\n', e->key.name.len) == NULL)
+        publish_items(e, scope, &text);
     if (wanted & FIELDS_BY_EVENT) {
         text.len = 0;
         add_fields(&text, &e->fields);

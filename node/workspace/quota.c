@@ -5,6 +5,7 @@
 #include "shard/exec/evict.h"
 #include "shard/exec/job.h"
 #include "shard/exec/links.h"
+#include "shard/resp/fields.h"
 #include "shard/types/cold.h"
 
 /* A value takes more memory than its arguments, so a full workspace may exceed its quota by this
@@ -88,16 +89,39 @@ static int64_t companions_of(struct exec *x)
     return exec_peek(x, &key) == NULL ? count : 0;
 }
 
-/* Returns the zero padding that SETRANGE or SETBIT would add, which may be far larger than the
- * arguments. */
+/* Returns the highest offset, in bits, at which a BITFIELD writes. */
+static int64_t last_bit_of(const struct exec *x)
+{
+    int64_t last = 0, offset;
+    for (uint32_t i = 2; i + 3 < x->argc; i++) {
+        struct bytes word = x->argv[i + 2];
+        if ((!bytes_is(x->argv[i], "SET") && !bytes_is(x->argv[i], "INCRBY")) ||
+            x->argv[i + 1].len < 2)
+            continue;
+        int64_t width = 1;
+        if (fields_skip(&word, "#") &&
+            !num_parse_i64(bytes_view(x->argv[i + 1].data + 1, x->argv[i + 1].len - 1), &width))
+            continue;
+        if (num_parse_i64(word, &offset) && !__builtin_mul_overflow(offset, width, &offset) &&
+            offset > last)
+            last = offset;
+    }
+    return last;
+}
+
+/* Returns the zero padding that SETRANGE, SETBIT or BITFIELD would add, which may be far larger
+ * than the arguments. */
 static int64_t padding_of(struct exec *x)
 {
-    int64_t offset;
-    if (x->argc != 4) return 0;
-    bool bits = x->spec->traits & TRAIT_BIT_OFFSET;
-    if ((!bits && x->spec->opcode != OP_SETRANGE) || !num_parse_i64(x->argv[2], &offset) ||
-        offset < 0 || offset > INT64_MAX / 2)
+    int64_t offset = 0;
+    bool is_field = x->spec->opcode == OP_BITFIELD,
+         bits = is_field || (x->spec->traits & TRAIT_BIT_OFFSET);
+    if (is_field)
+        offset = last_bit_of(x);
+    else if (x->argc != 4 || (!bits && x->spec->opcode != OP_SETRANGE) ||
+             !num_parse_i64(x->argv[2], &offset))
         return 0;
+    if (offset < 0 || offset > INT64_MAX / 2) return 0;
     const struct record *r = exec_peek(x, &x->key);
     int64_t padding =
         (bits ? offset / 8 : offset) - (r != NULL ? (int64_t)value_stored_bytes(r) : 0);

@@ -509,13 +509,16 @@ static void log_stored(struct done *d, const struct fields *f)
     exec_log_group_end(d->x);
 }
 
-/* With a time that is past they are deleted, if they are there. */
+/* With a time that is past they are deleted, if they are there. Subscribers hear that all were set and deleted, as in Redis. */
 static void drop_fields(struct done *d, const struct fields *f)
 {
+    exec_name_fields(d->x, d->x->argv + f->first, f->count, 2);
+    exec_notify(d->x, &d->c.key, NOTIFY_HASH, "hset");
     for (uint32_t i = 0; d->c.e.record != NULL && i < f->count; i++) {
         struct bytes field = field_at(d->x, f, i);
         if (hash_delete(&d->c.e.record, field)) note(d, field);
     }
+    if (d->count == 0) exec_notify(d->x, &d->c.key, NOTIFY_HASH, "hdel");
     finish(d, OP_HDEL, no_word, "hdel");
     reply_i64(d->x->reply, 1);
 }

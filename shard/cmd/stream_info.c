@@ -35,14 +35,29 @@ static void put_progress(struct reply *r, const struct stream *s, const struct s
 
 /* ---- STREAM */
 
-/* What Redis 8.6 tells of producers stands there if one was ever named: others see what 7.4 tells. */
-static int64_t head_facts(const struct stream *s)
+#define HEAD_FACTS 13
+
+/* IDs whose time is over are freed by later writes, but count no more. */
+static void put_tracked(struct reply *r, const struct stream_idmp *m, int64_t now_ms)
 {
-    return s->idmp == NULL ? 7 : 13;
+    uint64_t producers = 0, iids = m->tracked;
+    for (uint64_t k = 0; k < m->producers.count; k++) {
+        const struct stream_producer *p = stream_names_at(&m->producers, k);
+        const struct stream_iid *i = p->oldest;
+        for (; i != NULL && i->id.ms < (uint64_t)now_ms &&
+               (uint64_t)now_ms - i->id.ms > m->duration_s * UINT64_C(1000);
+             i = i->newer)
+            iids--;
+        producers += i != NULL;
+    }
+    put_count(r, "pids-tracked", producers);
+    put_count(r, "iids-tracked", iids);
 }
 
-static void put_head(struct reply *r, const struct stream *s)
+static void put_head(struct reply *r, const struct stream *s, int64_t now_ms)
 {
+    static const struct stream_idmp preset = {.duration_s = STREAM_IDMP_DURATION_S,
+                                              .max_size = STREAM_IDMP_SIZE};
     put_count(r, "length", s->count);
     put_count(r, "radix-tree-keys", s->blocks.count);
     put_count(r, "radix-tree-nodes", idtree_nodes(&s->blocks));
@@ -50,12 +65,10 @@ static void put_head(struct reply *r, const struct stream *s)
     put_id(r, "max-deleted-entry-id", s->max_deleted);
     put_count(r, "entries-added", s->added);
     put_id(r, "recorded-first-entry-id", s->first);
-    const struct stream_idmp *m = s->idmp;
-    if (m == NULL) return;
+    const struct stream_idmp *m = s->idmp != NULL ? s->idmp : &preset;
     put_count(r, "idmp-duration", m->duration_s);
     put_count(r, "idmp-maxsize", m->max_size);
-    put_count(r, "pids-tracked", m->producers.count);
-    put_count(r, "iids-tracked", m->tracked);
+    put_tracked(r, m, now_ms);
     put_count(r, "iids-added", m->added);
     put_count(r, "iids-duplicates", m->duplicates);
 }
@@ -71,10 +84,10 @@ static void put_end(struct reply *r, const char *name, const struct stream *s, b
         reply_null(r);
 }
 
-static void reply_stream(struct reply *r, const struct stream *s)
+static void reply_stream(struct reply *r, const struct stream *s, int64_t now_ms)
 {
-    reply_map(r, head_facts(s) + 3);
-    put_head(r, s);
+    reply_map(r, HEAD_FACTS + 3);
+    put_head(r, s, now_ms);
     put_count(r, "groups", s->groups.count);
     put_end(r, "first-entry", s, false);
     put_end(r, "last-entry", s, true);
@@ -122,12 +135,12 @@ static void reply_full_group(struct reply *r, const struct stream *s, const stru
                              uint64_t max)
 {
     const struct stream_consumer *nobody = stream_nobody(g);
-    reply_map(r, 7 + (nobody != NULL));
+    reply_map(r, 8);
     reply_bulk_text(r, "name");
     reply_bulk(r, stream_group_name(g));
     put_progress(r, s, g);
     put_count(r, "pel-count", g->pending.count);
-    if (nobody != NULL) put_count(r, "nacked-count", nobody->pending.count);
+    put_count(r, "nacked-count", nobody != NULL ? nobody->pending.count : 0);
     put_pending(r, "pending", &g->pending, max, true);
     reply_bulk_text(r, "consumers");
     reply_array(r, (int64_t)(g->consumers.count - (nobody != NULL)));
@@ -138,8 +151,8 @@ static void reply_full_group(struct reply *r, const struct stream *s, const stru
 static void reply_full(struct exec *x, const struct stream *s, uint64_t max)
 {
     struct reply *r = x->reply;
-    reply_map(r, head_facts(s) + 2);
-    put_head(r, s);
+    reply_map(r, HEAD_FACTS + 2);
+    put_head(r, s, x->now_ms);
     reply_bulk_text(r, "entries");
     stream_reply_range(x, s, STREAM_ID_MIN, STREAM_ID_MAX, false, max);
     reply_bulk_text(r, "groups");
@@ -186,7 +199,7 @@ static void run_stream(struct exec *x)
     if (full)
         reply_full(x, s, (uint64_t)max);
     else
-        reply_stream(x->reply, s);
+        reply_stream(x->reply, s, x->now_ms);
 }
 
 /* ---- GROUPS, CONSUMERS */

@@ -73,7 +73,7 @@ static bool parse_settings(struct exec *x, int64_t *duration, int64_t *size)
 
 static void run_xcfgset(struct exec *x)
 {
-    int64_t duration, size;
+    int64_t duration = 0, size = 0;
     struct change c;
     if (x->replay && x->argc == 7 && bytes_is(x->argv[2], "NODE")) {
         replay_node(x);
@@ -90,8 +90,9 @@ static void run_xcfgset(struct exec *x)
     struct stream *s = stream_of(c.e.record);
     if (duration == 0) duration = s->idmp != NULL ? s->idmp->duration_s : STREAM_IDMP_DURATION_S;
     if (size == 0) size = s->idmp != NULL ? s->idmp->max_size : STREAM_IDMP_SIZE;
+    bool is_same = s->idmp != NULL && s->idmp->duration_s == duration && s->idmp->max_size == size;
     if (records ? !record_iids(x, s)
-                : !stream_idmp_try_set(s, (uint32_t)duration, (uint32_t)size)) {
+                : !is_same && !stream_idmp_try_set(s, (uint32_t)duration, (uint32_t)size)) {
         exec_abandon(x, &c);
         return;
     }

@@ -7,6 +7,7 @@
 #include "shard/cmd/stream_args.h"
 #include "shard/cmd/stream_deliver.h"
 #include "shard/db/cold.h"
+#include "shard/exec/block.h"
 #include "shard/exec/log_stream.h"
 #include "shard/exec/meter.h"
 
@@ -393,6 +394,8 @@ static void serve_groups(struct exec *x, const struct reading *a, struct source 
     } else if (!a->waits ||
                !exec_wait_any(x, VALUE_STREAM, a->first + a->from, a->until - a->from)) {
         reply_null_array(x->reply);
+    } else {
+        x->wait->polls = a->idle >= 0; /* An entry becomes idle without any change of its key. */
     }
 }
 

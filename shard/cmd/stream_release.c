@@ -73,7 +73,7 @@ static bool read_release(struct exec *x, struct release *r)
     for (uint32_t i = 4; i < x->argc;)
         if (!read_option(x, &i, r)) return false;
     if (r->count == 0) {
-        reply_error(x->reply, ERR_SYNTAX);
+        reply_error(x->reply, "ERR syntax error, expected IDS keyword");
         return false;
     }
     r->ids = arena_alloc(x->scratch, r->count * sizeof *r->ids);

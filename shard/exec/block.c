@@ -9,6 +9,8 @@
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/job.h"
 
+#define POLL_MS 25u
+
 /* ---- Functions that blocking commands call */
 
 bool exec_wait(struct exec *x, enum value_type type, uint32_t first, uint32_t count)
@@ -190,6 +192,25 @@ void cross_run_waiter(struct cross *s, const struct request *rq, struct block_ru
     (void)slab_use(slab);
 }
 
+/* All timers fire in the same iteration, so the waiters of a key run once for each period. */
+static void poll_later(struct waiter_part *p)
+{
+    struct reactor *r = &p->shard->reactor;
+    reactor_arm(r, &p->timer, POLL_MS - reactor_mono_ms(r) % POLL_MS);
+}
+
+static void poll_keys(struct timer *t)
+{
+    struct waiter_part *p = container_of(t, struct waiter_part, timer);
+    const struct request *rq = &p->waiter->rq;
+    for (uint32_t i = p->first; i < p->end; i++) {
+        struct db_key key = db_key(rq->key.db, rq->argv[i]);
+        waiters_ready(&p->shard->waiters, &key);
+    }
+    poll_later(p);
+    io_wake(p->shard->io);
+}
+
 bool shard_wait(struct shard *s, struct waiter_part *p, const struct request *rq,
                 const struct block_run *run)
 {
@@ -205,6 +226,14 @@ bool shard_wait(struct shard *s, struct waiter_part *p, const struct request *rq
         shard_unwait(s, p);
         return false;
     }
+    if (!run->polls) return true;
+    p->end = run->first + run->count; /* A part may register its keys one by one. */
+    if (timer_armed(&p->timer)) return true;
+    p->timer.fire = poll_keys;
+    p->shard = s;
+    p->first = run->first;
+    poll_later(p);
+    io_wake(s->io);
     return true;
 }
 
@@ -215,6 +244,7 @@ void shard_unwait(struct shard *s, struct waiter_part *p)
         p->waiter->job = NULL;
         job->release(job);
     }
+    if (timer_armed(&p->timer)) timer_cancel(s->reactor.timers, &p->timer);
     waiters_drop(&s->waiters, &p->in);
     /* A locked key may have been waiting to serve this client. */
     if (unlikely(s->serving.keys != NULL)) s->serving.due = true;

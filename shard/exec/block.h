@@ -27,6 +27,10 @@ struct waiter {
 struct waiter_part {
     struct waiting in;
     struct waiter *waiter;
+    /* Of a command that polls: its timer, and its keys. */
+    struct timer timer;
+    struct shard *shard;
+    uint32_t first, end;
 };
 
 static inline bool waiter_is_taken(const struct waiter *w)
@@ -51,6 +55,7 @@ struct block_run {
     bool waits;
     bool waits_any; /* Also run again when such a key is deleted or changes its type. */
     bool drained;   /* There is nothing for the key's other waiters of this type either. */
+    bool polls;     /* Also run again every few milliseconds. */
     enum value_type type;
     uint32_t first, count;
     struct bytes kept;    /* Data from exec_keep(), to be handed to the waiter once there is one. */

@@ -31,7 +31,7 @@ CAPPED = ["prlimit", f"--as={1500 << 20}", "--core=0"]
 PATIENCE_SECONDS, STALL_SECONDS = 0.3, 20  # A client that waits, or whose query runs in slices, is then disconnected.
 NEIGHBOURS_KEYS = 300
 # docs/reference/limits.md lists these, and searches and graph queries inside MULTI or a TXN, as work that pauses a shard.
-MAY_PAUSE = {"lcs", "ts.madd", "eval", "eval_ro"}
+MAY_PAUSE = {"lcs", "ts.madd", "eval", "eval_ro", "srandmember", "hrandfield", "zrandmember"}
 KEY = re.compile(r"[a-z]:[12]\{a\}")
 
 

@@ -169,6 +169,9 @@ static bool read_quoted(struct csv *f)
         f->lines_read += peek(f) == '\n';
         if (!keep_byte(f)) return false;
     }
+    if (!ends_field(f, peek(f)) && (peek(f) == ';' || peek(f) == '\t'))
+        return refuse(f,
+                      "has another separator after a closing quote: name it with FIELDTERMINATOR");
     return ends_field(f, peek(f)) ||
            refuse(f, "has text after a closing quote: write a quote inside a field as \"\"");
 }
@@ -204,7 +207,15 @@ static bool read_record(struct csv *f)
 /* A column without a name is left out of the rows. */
 static bool read_header(struct csv *f)
 {
+    bool is_quoted = peek(f) == '"';
     if (!read_record(f)) return !f->c->failed;
+    if (f->count == 1 && !is_quoted && f->separator == ',' && f->fields[0].type == GV_STRING) {
+        struct bytes name = gv_bytes(f->fields[0]);
+        if (memchr(name.data, ';', name.len) != NULL)
+            return refuse(f, "has semicolons and no comma: add FIELDTERMINATOR ';'");
+        if (memchr(name.data, '\t', name.len) != NULL)
+            return refuse(f, "has tabs and no comma: add FIELDTERMINATOR '\\t'");
+    }
     for (uint32_t i = 0; i < f->count; i++) {
         if (!gctx_work(f->c, i)) return false;
         for (uint32_t j = 0; j < i && f->fields[i].len > 0; j++)

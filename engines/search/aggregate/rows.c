@@ -111,6 +111,8 @@ static void group(struct rows *rows, const struct step *s, struct arena *arena)
 bool step_run(const struct step *s, struct rows *rows, uint64_t *total, struct arena *arena,
               struct buf *why)
 {
+    for (uint32_t i = 0; s->kind == STEP_SORT && i < rows->count; i++)
+        guard_step(arena); /* The sort itself holds memory, and so cannot be left. */
     if (s->kind == STEP_SORT)
         rows_sort(rows, s);
     else if (s->kind == STEP_LIMIT)

@@ -66,10 +66,21 @@ static struct value take_all(struct making *m, const struct record *r)
     return t.all;
 }
 
+/* An index keeps one value of a field for computing. A column that is only shown has what the document has, which may be a list. */
+static bool shows_json(const struct making *m, const struct column *c)
+{
+    return m->ix->def->on_json && !c->is_used;
+}
+
+static const struct labels *labels_of(const struct making *m, const struct column *c)
+{
+    return shows_json(m, c) ? NULL : index_labels(m->ix, c->field);
+}
+
 static struct value load(struct making *m, const struct column *c, const struct doc *doc,
                          const struct record *r)
 {
-    const struct labels *labels = index_labels(m->ix, c->field);
+    const struct labels *labels = labels_of(m, c);
     struct bytes text = labels != NULL ? labels_get(labels, doc->number) : bytes_view(NULL, 0);
     jmp_buf *exit = guard_suspend(&m->guard);
     if (text.data == NULL && r != NULL)
@@ -87,9 +98,10 @@ static struct value load(struct making *m, const struct column *c, const struct 
     return value_text(copy_bytes(text, &m->row_arena));
 }
 
-static bool is_number(const struct column *c)
+static bool is_number(const struct making *m, const struct column *c)
 {
-    return c->field != NULL && c->field->kind == FIELD_NUMERIC && !c->field->unindexed;
+    return c->field != NULL && c->field->kind == FIELD_NUMERIC && !c->field->unindexed &&
+           !shows_json(m, c);
 }
 
 /* The index has numbers and sortable tags: the hash, which lies elsewhere in memory, is looked up for others only. */
@@ -97,7 +109,7 @@ static bool is_in_hash(const struct making *m, uint32_t i)
 {
     const struct column *c = &m->a.first->v[i];
     if (i == 0) return m->a.first->takes_all;
-    return column_is_of_hash(c) && !is_number(c) && index_labels(m->ix, c->field) == NULL;
+    return column_is_of_hash(c) && !is_number(m, c) && labels_of(m, c) == NULL;
 }
 
 /* Marks the columns that are left to the asker as not loaded. */
@@ -168,8 +180,8 @@ static void fill_row(struct making *m, struct value *one, const struct record *r
             one[i] = value_text(
                 copy_bytes(scope_remove(m->ix->def->scope, doc_key(doc)), &m->row_arena));
         else if (c->v[i].loaded)
-            one[i] =
-                is_number(&c->v[i]) ? number_of(m->ix, &c->v[i], doc) : load(m, &c->v[i], doc, r);
+            one[i] = is_number(m, &c->v[i]) ? number_of(m->ix, &c->v[i], doc)
+                                            : load(m, &c->v[i], doc, r);
     }
 }
 
@@ -324,7 +336,7 @@ static bool begin(struct making *m, const struct engine_answer *answer, uint64_t
     guard_set_timeout(&m->guard, a->find.timeout_ms);
     const struct column *by =
         m->sort != NULL && a->steps == shared ? &a->first->v[shared->keys[0].column] : NULL;
-    if (by != NULL && column_is_of_hash(by) && is_number(by))
+    if (by != NULL && column_is_of_hash(by) && is_number(m, by))
         match_want_first(m->match, by->field, shared->keys[0].descending, shared->count);
     return true;
 }

@@ -15,6 +15,7 @@
 #include "engines/search/rights.h"
 #include "shard/base/limits.h"
 
+#define FEW_STEPS 8u
 #define HYBRID_REPEATS_MAX 3u /* After that, documents that keep changing are left out. */
 
 struct result {
@@ -31,6 +32,8 @@ struct result {
     struct buf why;
     struct fused *fused; /* NULL: it is FT.AGGREGATE */
     uint32_t page;       /* rows of the reply that is being made */
+    bool
+        is_page_full; /* The cursor then stays, as in RediSearch, even if its next page is empty. */
     struct bytes counts; /* of the query's words */
     bool reads_at_match; /* The shards make whole rows. */
     bool is_outdated;    /* A document that the hybrid query found has changed since. */
@@ -284,7 +287,7 @@ static void end_page(struct call *c, struct page *p)
     bool too_large = c->reply->too_large;
     struct result *s = p->result;
     s->at += s->page;
-    bool stays = s->a.with_cursor && s->at < s->rows.count && !too_large;
+    bool stays = s->is_page_full && !too_large;
     if (too_large)
         reply_refuse_large(c->reply);
     else if (s->a.with_cursor)
@@ -581,8 +584,9 @@ static bool may_keep(struct call *c, struct result *s)
 static void reply_some(struct call *c, struct result *s, uint32_t count)
 {
     uint32_t left = s->rows.count - s->at, keys = 0;
-    s->page = s->a.with_cursor && count < left ? count : left;
-    if (s->id == 0 && s->page < left && !may_keep(c, s)) return;
+    s->is_page_full = s->a.with_cursor && count <= left && left > 0;
+    s->page = s->is_page_full ? count : left;
+    if (s->id == 0 && s->is_page_full && !may_keep(c, s)) return;
     for (uint32_t i = 0; s->a.loads_late && i < s->page; i++)
         keys += late_key(s, s->rows.v[s->at + i]).data != NULL;
     if (keys > 0) {
@@ -724,11 +728,13 @@ static void ran(struct call *c, void *result)
         reply_some(c, s, s->a.cursor_count);
 }
 
-/* Few rows can make many groups, if they have lists. */
-static bool groups_again(const struct aggregate *a)
+/* Few rows can take long: lists make many groups of them, and each step is a pass. */
+static bool may_take_long(const struct aggregate *a)
 {
+    uint32_t count = 0;
     for (const struct step *s = a->shared; s != NULL; s = s->next)
-        if (s->kind == STEP_GROUP && (s != a->shared || a->is_raw)) return true;
+        if (++count > FEW_STEPS || (s->kind == STEP_GROUP && (s != a->shared || a->is_raw)))
+            return true;
     return false;
 }
 
@@ -752,7 +758,7 @@ static void join_rows(struct call *c, void *arg, const struct bytes *parts, uint
     }
     guard_set_timeout(&s->guard, s->a.find.timeout_ms);
     /* The answers are freed when this function returns, so work that goes on later needs copies. */
-    bool in_slices = groups_again(&s->a);
+    bool in_slices = may_take_long(&s->a);
     kept_parts_free(&s->parts);
     s->parts = keep_parts(part, count, in_slices || s->a.with_cursor || s->a.loads_late, &s->arena);
     paced_call(c, in_slices || s->parts.are_long, run, ran, s);
