@@ -73,12 +73,14 @@ static void remove_folder(const char *path)
 
 static void remove_copy(const char *name)
 {
+    assert(name[0] != '\0' && name[0] != '.' && strchr(name, '/') == NULL);
     remove_folder(path_of(name, "/log").text);
     remove_folder(path_of(name, "").text);
 }
 
-/* Counts the copies. With `tidies` it deletes unfinished ones, and the oldest of async failovers. */
-static void visit_copies(bool tidies)
+/* Counts the copies. If `made` names a new copy, this also deletes the unfinished ones and the oldest
+ * of async failovers. The new one always stays: its name is not the newest if the clock went back. */
+static void visit_copies(const char *made)
 {
     struct buf found = {.tag = MEM_NODE};
     uint32_t others = 0, failovers = 0;
@@ -94,7 +96,8 @@ static void visit_copies(bool tidies)
         const char *name = (const char *)found.data + at;
         bool unfinished = ends_with(name, UNFINISHED), failover = ends_with(name, "-failover");
         others += !unfinished && !failover;
-        if (tidies && (unfinished || (failover && ++failovers > FAILOVERS_KEPT))) remove_copy(name);
+        bool surplus = failover && ++failovers > FAILOVERS_KEPT;
+        if (made != NULL && (unfinished || surplus) && strcmp(name, made) != 0) remove_copy(name);
     }
     buf_free(&found);
     copies = others;
@@ -103,12 +106,12 @@ static void visit_copies(bool tidies)
 void aside_delete(const char *name)
 {
     remove_copy(name);
-    visit_copies(false);
+    visit_copies(NULL);
 }
 
 void aside_look(void)
 {
-    visit_copies(false);
+    visit_copies(NULL);
 }
 
 struct aside_facts aside_facts(void)
@@ -183,7 +186,7 @@ bool aside_make(enum aside_kind kind, const struct lineage *lineage,
     (void)pthread_mutex_lock(&lock);
     choose_name(kind, name_out);
     bool ok = build(name_out, kind, lineage, &why);
-    visit_copies(true);
+    visit_copies(name_out);
     fails = !ok;
     (void)pthread_mutex_unlock(&lock);
     if (!ok)

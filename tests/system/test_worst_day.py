@@ -135,6 +135,29 @@ def test_a_replica_of_an_empty_primary_keeps_its_files():
         assert not os.listdir(os.path.join(node.folder, "aside"))
 
 
+def test_the_tail_that_a_failover_drops_is_kept_although_the_clock_went_back():
+    with start_cluster(primaries=1, replicas=2, appendonly="yes", args=["--cluster-async-lease", "no"]) as cluster:
+        primary, heir, other = in_sync(cluster.nodes)
+        later = [f"2999010{day}T000000.000Z-failover" for day in (1, 2, 3)]
+        for name in later:
+            os.makedirs(os.path.join(primary.folder, "aside", name))
+        for node in heir, other:
+            node.signal(signal.SIGSTOP)
+        for i in range(32):  # This is more than the sockets to the replicas hold.
+            primary.call("SET", f"k{i}", os.urandom(1 << 20))
+        primary.kill()
+        for node in heir, other:
+            node.signal(signal.SIGCONT)
+        soon(lambda: heir.call("ROLE")[0] == b"master" or not heir.error("CLUSTER", "FAILOVER", "TAKEOVER"))
+        soon(lambda: not heir.error("SET", "after", 1))
+        primary.start()
+        in_sync(cluster.nodes)
+        made, *older = sorted(os.listdir(os.path.join(primary.folder, "aside")))
+        # The reason is `ahead` if the replicas have left the in-sync set before the takeover.
+        assert made.endswith(("-failover", "-ahead")) and older == later[1:]
+        assert "keys:32\n" in pathlib.Path(primary.folder, "aside", made, "ABOUT").read_text()
+
+
 def test_moves_and_failovers_at_the_source_copy_nothing_again(tmp_path):
     with start_cluster(primaries=2, replicas=1) as first, start_moon() as second, second.client() as there:
         groups = [in_sync(group) for group in groups_of(first)]
