@@ -75,6 +75,7 @@ static void step_done(struct ctl_call *call, const struct ctl_result *result)
 static void propose(struct loop *l, struct removal *r, uint32_t type, const void *body)
 {
     const char *why;
+    assert(!r->proposing && !health__votes(l, r->node));
     r->call.done = step_done;
     r->proposing = ctl_propose(l->ctl, &r->call, type, body, &why);
     if (!r->proposing) fail(r, why);
@@ -86,6 +87,9 @@ static void release_slots(struct loop *l, struct removal *r, const struct topo_g
     struct topo_range range;
     struct topo_slot_assign release = {.ranges = ranges, .expect_owner = g->id};
     const struct topo_group *owner;
+    /* Nothing serves the keys of released slots, so no live copy of them may remain. */
+    assert(r->is_reset ||
+           (g->members_count == 1 && topology_node_find(loop__topology(l), r->node)->down));
     for (uint32_t from = 0; topology_next_range(loop__topology(l), from, &range, &owner);
          from = range.last + 1u)
         if (owner == g) ranges[release.ranges_count++] = range;

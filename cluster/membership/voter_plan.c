@@ -5,6 +5,7 @@
 
 #include <stddef.h>
 
+#include "shard/base/assert.h"
 #include "shard/base/limits.h"
 
 struct census {
@@ -51,6 +52,7 @@ static struct census take_census(const struct voter_node *nodes, uint32_t count)
         size += !n->retiring;
         if (n->role == VOTER_LEARNER) c.learner = n;
         if (n->role != VOTER_VOTES) continue;
+        assert(c.voters < RAFT_MEMBERS_MAX);
         c.voter[c.voters++] = n;
         c.staying += !n->retiring;
         c.alive += n->alive;
@@ -68,6 +70,10 @@ static struct census take_census(const struct voter_node *nodes, uint32_t count)
 static struct voter_step step(const struct census *c, enum voter_action action,
                               const struct voter_node *n)
 {
+    /* A step that broke one of these rules could cost the Raft log its majority. */
+    assert(action != VOTER_REMOVE || n->role != VOTER_VOTES || !n->alive);
+    assert(action != VOTER_DEMOTE || 2 * (c->alive - 1) > c->voters - 1);
+    assert((action != VOTER_PROMOTE && action != VOTER_TRANSFER) || (n->alive && !n->retiring));
     return (struct voter_step){
         .action = action, .raft_id = n->raft_id, .some_failed = c->alive < c->voters};
 }

@@ -103,8 +103,11 @@ static bool apply_overlay(const struct overlay *o)
     for (const struct txn_key *k = o->keys; k != NULL; k = k->next)
         if (k->written && k->was_absent && db_peek(s->ks, &k->key) != NULL)
             ok &= apply_record(s, &k->key, OP_DEL, &k->key.name, 1);
-    for (const struct saved_args *e = o->effects.first; e != NULL; e = e->next)
+    for (const struct saved_args *e = o->effects.first; e != NULL; e = e->next) {
+        /* An effect on a key that was not checked for conflicts could undo another client's write. */
+        assert(e->key->overlay == o && e->key->watched && e->key->written);
         ok &= draft__apply(s, e);
+    }
     s->events = events;
     tell_events(o);
     return ok;
@@ -130,6 +133,9 @@ static bool apply_all(const struct draft *d, uint64_t txid, struct reply *reply)
 {
     struct cross logs = {.mask = d->written};
     bool ok = true;
+    assert((d->written & ~d->shards) == 0);
+    EACH_SHARD (i, d->shards & ~d->written)
+        assert(d->overlay[i]->effects.first == NULL && d->overlay[i]->pushes.first == NULL);
     EACH_SHARD (i, d->written)
         logs.shard[i] = d->shard[i];
     cross_tx_begin(&logs, txid);

@@ -110,6 +110,7 @@ static void free_key(struct engine_state *e, struct txn_key *k)
 {
     struct table_pos pos;
     struct txn_key *first = first_named(e, &k->key, &pos), **link = &first;
+    assert(first != NULL && !k->mounted);
     while (*link != k)
         link = &(*link)->same_name;
     *link = k->same_name;
@@ -226,6 +227,7 @@ static void free_overlay(struct overlay *o)
     free_saved(&o->events);
     free_saved(&o->pushes);
     predicates__free(o);
+    assert(o->engine->overlays > 0); /* A wrong count would hide conflicts from other drafts. */
     engine_listen(o->engine->host, --o->engine->overlays > 0);
     mem_free(MEM_EXEC, o, sizeof *o);
 }

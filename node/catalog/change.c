@@ -181,6 +181,7 @@ static bool was_overtaken(const struct pending *c)
 static void propose(struct pending *c)
 {
     uint32_t from = c->unsent;
+    assert(!is_proposed && c == running && c->unsent <= c->edit->count);
     for (size_t bytes = 0; from > 0 && c->unsent - from < TOPOLOGY_DEFINE_MAX; from--) {
         const struct def *d = c->edit->at[from - 1];
         bytes += d->key.len + d->value.len + ITEM_OVERHEAD_BYTES;
@@ -242,6 +243,7 @@ static bool take_answer(struct pending *c)
     }
     plan__note_committed(proposal.generation, buf_bytes(&c->excused));
     c->excused.len = 0;
+    assert(proposal.entry.items_count <= c->unsent);
     c->unsent -= proposal.entry.items_count;
     if (c->unsent > 0) return true;
     const char *why = c->ask != NULL && c->kind->is_data ? data__progress(&progress) : NULL;

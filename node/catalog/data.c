@@ -166,6 +166,11 @@ static void read_replies(void)
 static void begin_round(struct worker *w)
 {
     struct commands commands = {.wire.tag = MEM_CLUSTER};
+    /* A round can delete keys. So it needs a list that a majority has confirmed, of this cluster,
+     * into which the node's own definitions have been merged. */
+    assert(data.role == ROLE_APPLIES && data.merge == MERGE_DONE && data.link == NULL);
+    assert(catalog__wanted->confirmed &&
+           topo_cluster_equal(data.cluster, catalog__wanted->cluster));
     commands__between(data.have, catalog__wanted, &commands);
     if (commands.count == 0) {
         arrive(catalog__wanted);

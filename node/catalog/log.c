@@ -351,6 +351,7 @@ static void proposal_arrives(struct loop_post *post, struct loop *l)
 {
     const char *why = "the node stops";
     (void)post;
+    assert(run.proposal == NULL && run.until_ms == 0);
     run.proposal = posted;
     run.loop = l;
     run.call.done = entry_done;

@@ -82,6 +82,8 @@ static enum rc commit(struct io *io)
 {
     struct journal_checkpoint_stats stats;
     struct buf why;
+    /* The commit deletes the older WAL, so every shard must have written all its keys. */
+    assert(saving_now() == &checkpoint && run.left == 0 && run.rc == RC_OK);
     buf_init(&why, MEM_NODE);
     while (atomic_load(&run.prunes))
         (void)usleep(1000);
@@ -127,7 +129,9 @@ static void on_over(struct snap_checkpoint *c, enum rc rc)
 {
     uint32_t none = RC_OK;
     if (rc != RC_OK) (void)atomic_compare_exchange_strong(&run.rc, &none, (uint32_t)rc);
-    if (atomic_fetch_sub(&run.left, 1) > 1) return;
+    uint32_t left = atomic_fetch_sub(&run.left, 1);
+    assert(left > 0 && left <= node.shards);
+    if (left > 1) return;
     if (thread_start("checkpoint", finish, c->shard->io, NULL) != 0) (void)finish(c->shard->io);
 }
 
@@ -155,6 +159,7 @@ static void save_record(void *log, uint8_t engine, const struct engine_record *u
 static enum rc cut_logs(struct worker *leader)
 {
     (void)leader;
+    assert(run.left == 0);
     if (node.journal_set == NULL) late_log_begin();
     enum rc rc = journal_checkpoint_begin(node.journal_set, &run.cp);
     if (rc != RC_OK) return rc;

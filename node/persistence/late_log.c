@@ -97,6 +97,7 @@ bool late_log_is_partial(void)
 
 void late_log_begin(void)
 {
+    assert(late.stage == LATE_READY && node.journal_set == NULL);
     node.journal_set = late.set;
     if (node.shards > 1) node.track = journal_track_new(node.shards);
     for (uint32_t i = 0; i < node.shards; i++)
@@ -172,6 +173,7 @@ static void on_saved(struct worker *w, void *ctx, bool ok)
 static void *close_set(void *io)
 {
     struct buf why;
+    assert(late.stage == LATE_CLOSES && node.journal_set == NULL);
     buf_init(&why, MEM_NODE);
     FOR_PARTS(p, release_log)
     p->release_log();
