@@ -6,7 +6,23 @@
  * It is a state machine without a clock, socket or disk, so the node and the simulator run the
  * same code. Its inputs are the topology, heartbeats, the data plane's report and the time. Its
  * outputs are heartbeats, proposals to the Raft log, and orders for the data plane (orders.h).
- * Runs on the control thread. */
+ * Runs on the control thread.
+ *
+ * The Raft log gives each member a standing (enum topo_standing):
+ *
+ *   in sync    Commits wait for it. A replica enters once it has caught up.
+ *   eligible   It has left the in-sync set, but nothing has been committed since.
+ *   outside    It may lack acknowledged writes. A promotion puts all other members here.
+ *
+ * A member is fenced, a replica or the primary (enum group_role). A replica that has lost its
+ * primary fences itself, waits until its own promise has expired, and proposes its promotion.
+ *
+ * Invariants:
+ * - The Raft log accepts one promotion for each epoch.
+ * - In a sync mode, a member that can be promoted without an operator's consent has every
+ *   committed write. The agent consents only for a group without keys whose primary lost its disk.
+ * - A new primary does not serve before the previous one has stopped.
+ * tests/sim/sim_group.c turns off each rule of GROUP_GUARDS, and must then find a violation. */
 #ifndef MOON_CLUSTER_FAILOVER_FAILOVER_H
 #define MOON_CLUSTER_FAILOVER_FAILOVER_H
 

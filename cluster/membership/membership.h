@@ -3,7 +3,17 @@
  *
  * Nodes keep a link to each other and exchange status messages. Only a few of them vote; the
  * others are observers, to which the leader pushes committed entries.
- * docs/adr/0016-membership.md gives the reasons. */
+ * docs/adr/0016-membership.md gives the reasons.
+ *
+ * A node is alone, joining (join.c), an observer, a learner, a voter or forgotten. It gains and
+ * loses a vote by way of being a learner, unless it is dead.
+ *
+ * Invariants:
+ * - Only a node that is alone joins another cluster, so two clusters are never merged.
+ * - A node loses its vote before it loses its slots, its group and its place in the topology.
+ * - Each step is chosen from the current state. A lost message or a new leader only causes a step
+ *   to be repeated.
+ * - Code that sends a message which is not an immediate answer asks loop_link() first. */
 #ifndef MOON_CLUSTER_MEMBERSHIP_MEMBERSHIP_H
 #define MOON_CLUSTER_MEMBERSHIP_MEMBERSHIP_H
 

@@ -1,6 +1,17 @@
 /* engines/txn/draft.h: what an open transaction has read and written. Nobody else sees any of it until draft_commit().
  *
- * One thread at a time uses a draft. The caller holds the shards that a call is about; if they are several, all of them. */
+ * One thread at a time uses a draft. The caller holds the shards that a call is about; if they are several, all of them.
+ *
+ * A key of a draft is watched from its first use. It is read in place, or has a partial or a whole
+ * copy (enum copy_kind). Commands run on the copies, and their effects are saved. The commit admits
+ * the writes, checks for conflicts, and applies the effects, all without releasing a shard.
+ *
+ * Invariants:
+ * - Every key with an effect is watched. A commit fails if a watched key has changed or expired,
+ *   or if a change could have altered the answer to a predicate.
+ * - Effects contain no clock reading and no random choice, so the commit writes what the commands
+ *   replied.
+ * - The effects on all shards form one transaction in the WAL. */
 #ifndef MOON_TXN_DRAFT_H
 #define MOON_TXN_DRAFT_H
 

@@ -1,6 +1,15 @@
 /* node/catalog/catalog.h: the catalog keeps the definitions of a cluster (users, settings,
  * functions, indexes, workspaces and so on) in the Raft log, so that every node has the same
- * ones. This header is its interface to dispatch, which calls it on the connection's worker. */
+ * ones. This header is its interface to dispatch, which calls it on the connection's worker.
+ *
+ * A change is queued, planned against the current generation, proposed, and answered once the
+ * reachable nodes have applied it. If another change came first, it is planned again.
+ *
+ * Invariants:
+ * - A change commits only if no other change came after the state that it was planned against.
+ * - A node drops an index, library, workspace or retention rule only if the Raft log has its
+ *   tombstone, and only after the node's own definitions have been merged into that log.
+ * - A merge never deletes keys. A definition that loses a conflict is set aside in the Raft log. */
 #ifndef MOON_NODE_CATALOG_CATALOG_H
 #define MOON_NODE_CATALOG_CATALOG_H
 

@@ -1,6 +1,22 @@
 /* node/migration/migration.h: the interface of slot migration between groups. Each worker
  * derives the state of every slot from its slot map, and uses it to decide whether a request
- * runs, waits or is redirected. README.md has the overview. */
+ * runs, waits or is redirected.
+ *
+ * An atomic migration has these states in the Raft log (enum topo_mig_state). The source's driver
+ * thread proposes each step, and any state before DONE can end in ABORTED.
+ *
+ *   PLANNED   The source serves the slots, and the target purges leftover keys from them.
+ *   COPY      The source sends a snapshot. The target stores the keys, but hides them.
+ *   CATCHUP   The source sends the changes that were made since the snapshot.
+ *   SWITCH    Requests for the slots wait on both sides, while the last changes are sent.
+ *   DONE      The target owns the slots, and the source purges its keys.
+ *
+ * Invariants:
+ * - Only a commit or an abort in the Raft log ends SWITCH. No timeout reopens a slot.
+ * - The source sends its last changes only after all its workers have run the requests that they
+ *   admitted before SWITCH.
+ * - The commit is proposed only once the target has every change on its disk and on its in-sync
+ *   replicas. It is refused if either group has failed over since the plan. */
 #ifndef MOON_NODE_MIGRATION_MIGRATION_H
 #define MOON_NODE_MIGRATION_MIGRATION_H
 

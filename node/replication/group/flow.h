@@ -1,8 +1,21 @@
 /* node/replication/group/flow.h: the interface of replication inside a cluster group. A primary
  * sends its effects as one replication stream, made of one flow (a byte stream on its own
  * connection) per shard, and holds replies until the group has committed them. The control
- * thread decides the roles and issues them as orders; the workers move the data. README.md has
- * the overview. */
+ * thread decides the roles and issues them as orders; the workers move the data.
+ *
+ * A replica goes through these stages (enum replica_stage), and begins again after any failure:
+ *
+ *   dials → sends MSYNC → gets OFFER, sends HAVE → gets PLAN → streams → drains
+ *
+ * The plan is a partial sync from the backlog, a repair of the slots that differ, or a full sync.
+ *
+ * Invariants:
+ * - A reply that depends on data leaves a primary only while it holds the lease. Under `sync` and
+ *   `sync-fsync`, every in-sync replica must also have acknowledged that data.
+ * - A replica acknowledges an offset only after it has applied the records and handed them to its
+ *   WAL, and never during a snapshot.
+ * - The recorded offset of a slot's last change may be too high, which costs a needless repair,
+ *   but never too low. */
 #ifndef MOON_NODE_REPLICATION_GROUP_FLOW_H
 #define MOON_NODE_REPLICATION_GROUP_FLOW_H
 
