@@ -57,6 +57,26 @@ static void find_in_certificates(struct bytes info, struct buf *problems, struct
     }
 }
 
+/* None of these makes it unsafe to take a node down. */
+static void find_in_backups(struct bytes info, struct buf *notes)
+{
+    double proven_s = fields_number(info, "backup_proven_age_seconds"),
+           gap_s = fields_number(info, "backup_archive_gap_age_seconds");
+    if (fields_text(info, "backup_proof_failed").len == 0) return;
+    if (is(info, "backup_proof_failed", "1"))
+        buf_addf(notes, "the last trial restore of its backup has failed: see the output of "
+                        "`moonctl backup run`\n");
+    else if (proven_s >= 0)
+        buf_addf(notes, "its backup was last proven by a trial restore %.1f hours ago\n",
+                 proven_s / 3600);
+    if (gap_s >= 0 && gap_s < DAY_S)
+        buf_addf(notes,
+                 "its archive has had a gap within the last day: see `moonctl backup list`\n");
+    if (!is(info, "backup_unfinished_restore", "0"))
+        buf_addf(notes, "a restore into it is unfinished: run that again, or give it up with "
+                        "BACKUP.NOTE 0 0 RESTORING 0\n");
+}
+
 void findings_of_node(struct bytes info, struct buf *problems, struct buf *notes)
 {
     double limit = fields_number(info, "maxmemory"),
@@ -66,6 +86,7 @@ void findings_of_node(struct bytes info, struct buf *problems, struct buf *notes
         buf_addf(problems, "memory is full and writes are refused: see `moonctl keys big`, or "
                            "raise maxmemory\n");
     find_in_disk(info, problems, notes);
+    find_in_backups(info, notes);
     find_in_certificates(info, problems, notes);
 }
 

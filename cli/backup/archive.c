@@ -1,38 +1,36 @@
-/* moonctl backup run: makes backups on a schedule, and between them archives the WAL of each primary. Every few seconds the new frames
- * of all parts go into one file, a piece, beside the backup that they continue. When a group has another primary, a new backup is
- * made at once: it reaches back to that node's last checkpoint, and so covers the failover. A failure is said, and tried again. */
+/* The new frames of all parts go into one file, a piece, beside the backup that they continue. A part follows its node for as long as
+ * that is a primary, and each part has its own end, so one group's trouble does not hold up the others. A piece is named by the
+ * moment up to which the parts have all slots. */
+#include "cli/backup/archive.h"
+
 #include <stdio.h>
 
 #include "cli/backup/claims.h"
-#include "cli/backup/create.h"
-#include "shard/base/clock.h"
-#include "shard/base/rng.h"
+#include "shard/base/assert.h"
+#include "shard/base/num.h"
 #include "shard/base/xxh3.h"
 
 #define PIECE_FRAME_BYTES (32u << 20)
-#define RETRY_S_MAX 30.0
-
-struct archiver {
-    struct repository *repository;
-    struct peer *node;
-    struct create_options create;
-    struct sources sources;
-    struct buf seeds; /* struct seed: all members, should `node` go */
-    /* The backup that is continued; name[0] is 0 if there is none. Each part has one segment for each log: the last one. */
-    char name[256];
-    int64_t backup_us;
-    uint64_t pieces;
-    struct manifest tips;
-    struct manifest defined; /* the users and settings that this run has archived last */
-    struct buf frames, file;
-};
-struct seed {
-    char host[256];
-    uint32_t port;
-};
-enum outcome { ARCHIVED, FAILED, BROKEN /* The log does not go on where the archive ends. */ };
+/* An idle archive writes a piece in each of its first rounds, then at doubling distances, and at last in one round of so many. */
+#define IDLE_ROUNDS_WRITTEN 8u
+#define IDLE_ROUNDS_MAX 1024u
 
 /* ---- where the archive ends */
+
+void archive_init(struct archive *a, struct repository *r)
+{
+    *a = (struct archive){.repository = r, .frames.tag = MEM_CONN, .file.tag = MEM_CONN};
+    manifest_init(&a->tips);
+    manifest_init(&a->defined);
+}
+
+void archive_free(struct archive *a)
+{
+    manifest_free(&a->tips);
+    manifest_free(&a->defined);
+    buf_free(&a->frames);
+    buf_free(&a->file);
+}
 
 static struct segment *tip_of(struct part *p, const struct log_range *r)
 {
@@ -63,20 +61,17 @@ static void keep_tips(struct manifest *m)
     m->users.len = m->settings.len = m->topology.len = 0;
 }
 
-/* Goes on with the newest backup, behind its last piece. */
-static enum cli_exit resume(struct archiver *a)
+enum cli_exit archive_resume(struct archive *a)
 {
     struct repository *r = a->repository;
+    archive_free(a);
+    archive_init(a, r);
     enum cli_exit code = repository_read(r);
     struct backup *b = code == CLI_OK ? repository_newest(r) : NULL;
     struct bytes rest;
     int64_t us;
-    a->name[0] = 0;
     if (b == NULL || (code = backup_list_archive(r, b)) != CLI_OK) return code;
     size_t count = COUNT_IN(struct store_name, &b->pieces);
-    a->pieces = a->file.len = 0;
-    manifest_free(&a->tips);
-    manifest_free(&a->defined);
     if (count == 0) {
         manifest_format(&b->manifest, &a->file);
         rest = buf_bytes(&a->file);
@@ -84,8 +79,9 @@ static enum cli_exit resume(struct archiver *a)
     } else {
         (void)piece_parse_name((struct store_name *)(void *)b->pieces.data + count - 1, &a->pieces,
                                &us);
-        if (backup_get_piece(&r->store, b, count - 1, &a->file, &a->tips, &rest) != CLI_OK)
-            return CLI_OK;
+        code = backup_get_piece(&r->store, b, count - 1, &a->file, &a->tips, &rest);
+        if (code != CLI_OK) (void)store_fail(&r->store, code, "backup run");
+        if (code != CLI_OK) return code == CLI_UNHEALTHY ? CLI_OK : code;
     }
     keep_tips(&a->tips);
     memcpy(a->name, b->name, sizeof a->name);
@@ -93,242 +89,295 @@ static enum cli_exit resume(struct archiver *a)
     return CLI_OK;
 }
 
-/* ---- one piece */
+/* ---- how far a part can go on */
 
-/* Puts the sources into the order of the parts. False: the primaries are others now. */
-static bool match_sources(struct archiver *a)
+struct follower { /* one part, in one round */
+    struct source source;
+    struct part *known, now;
+    int64_t until_us;
+    bool reads, is_current,
+        is_broken; /* It has frames to read; up to now; its WAL cannot continue the part. */
+};
+
+static void swap(struct buf *a, struct buf *b)
 {
-    struct source *all = a->sources.all;
-    if (a->sources.count != COUNT_IN(struct part, &a->tips.parts)) return false;
-    for (size_t i = 0; i < a->sources.count; i++) {
-        size_t k = i;
-        while (k < a->sources.count &&
-               strcmp(all[k].member->id, manifest_part(&a->tips, i)->node) != 0)
-            k++;
-        if (k == a->sources.count) return false;
-        struct source found = all[k];
-        all[k] = all[i];
-        all[i] = found;
-    }
-    return true;
+    struct buf old = *a;
+    *a = *b;
+    *b = old;
 }
 
-/* A node that has restarted knows its slots only from then on. They must be those that the archive knows. */
-static bool goes_on(struct part *known, const struct source *s, struct part *now)
+/* Returns the stamp at which the node stopped being a primary, or INT64_MAX; and drops the lines after that. */
+static int64_t cut_tenure(struct part *now, bool in_cluster)
 {
+    for (struct bytes rest = buf_bytes(&now->slots); in_cluster && rest.len > 0;) {
+        struct bytes line = fields_cut(&rest, '\n');
+        int64_t us;
+        if (!num_parse_i64(fields_cut(&line, ' '), &us) || !fields_skip(&line, "0 ")) continue;
+        now->slots.len -= rest.len;
+        return us;
+    }
+    return INT64_MAX;
+}
+
+/* A node that has restarted knows its slots only from then on. If it is a primary, they must be those that the archive knows. If it
+ * is not, its time as one ended with the last frame of its last run. */
+static void find_reach(struct follower *f, bool in_cluster)
+{
+    struct part *known = f->known, *now = &f->now;
     struct bytes first = claims_line(&now->slots, known->until_us), rest = buf_bytes(&now->slots);
-    if (first.len == 0) {
+    bool has_restarted = first.len == 0;
+    if (has_restarted) {
         first = fields_cut(&rest, '\n');
         (void)fields_cut(&first, ' ');
     }
-    if (s->copied_us > known->until_us ||
-        !claims_equal(first, claims_line(&known->slots, known->until_us)) ||
-        !journal_extend(&known->log, s->history))
-        return false;
-    struct buf slots = known->slots;
-    known->slots = now->slots;
-    now->slots = slots;
-    known->keys = now->keys;
-    return true;
-}
-
-static enum outcome ask_parts(struct archiver *a, int64_t *until_us)
-{
-    struct manifest now;
-    enum outcome outcome = ARCHIVED;
-    manifest_init(&now);
-    for (size_t i = 0; i < a->sources.count && outcome == ARCHIVED; i++) {
-        struct part *known = manifest_part(&a->tips, i), *part = manifest_add_part(&now);
-        source_hold(&a->sources, &a->sources.all[i], SOURCE_LEASE_S, known);
-        source_ask(&a->sources.all[i], known->until_us, part);
-        until_us[i] = part->until_us;
-        if (sources_failed(&a->sources) != NULL)
-            outcome = FAILED;
-        else if (!goes_on(known, &a->sources.all[i], part))
-            outcome = BROKEN;
+    bool has_same_slots = claims_equal(first, claims_line(&known->slots, known->until_us));
+    int64_t end_us = cut_tenure(now, in_cluster);
+    if (has_restarted && in_cluster && (!has_same_slots || fields_skip(&first, "0 "))) {
+        end_us = f->source.woke_us;
+        now->slots.len = 0;
+    } else if (!has_same_slots || (now->from_replica && end_us == INT64_MAX)) {
+        end_us = 0;
     }
-    manifest_free(&now);
-    return outcome;
+    f->is_broken = end_us != INT64_MAX;
+    if (!f->is_broken) end_us = f->source.led_us;
+    f->is_current = end_us == INT64_MAX;
+    f->until_us = end_us < now->until_us ? end_us : now->until_us;
+    if (f->source.copied_us > known->until_us && f->source.copied_us <= f->until_us)
+        f->is_broken = true, f->until_us = 0;
+    f->reads = f->until_us > known->until_us || (!f->is_broken && f->is_current);
+    if (f->until_us < known->until_us) f->until_us = known->until_us;
+    if (f->reads && !journal_extend(&known->log, f->source.history))
+        f->is_broken = true, f->reads = false;
+    f->is_current &= !f->is_broken;
 }
 
-/* The frames lie in the order of the segments. Returns whether the piece is full. */
-static bool read_part(struct archiver *a, size_t index, int64_t until_us)
+static struct member *member_of(struct sources *sources, const char *id)
 {
-    struct part *p = manifest_part(&a->tips, index);
-    struct source *source = &a->sources.all[index];
+    EACH_MEMBER (m, &sources->members) {
+        if (strcmp(m->id, id) == 0) return m;
+    }
+    return NULL;
+}
+
+static void ask(struct follower *f, struct sources *sources)
+{
+    struct member *m = f->source.member = member_of(sources, f->known->node);
+    f->now = (struct part){.log.tag = MEM_CONN, .slots.tag = MEM_CONN, .clock.tag = MEM_CONN};
+    f->is_broken = f->known->from_replica;
+    if (m == NULL || f->is_broken || m->peer == NULL || m->peer->failure != CLI_OK) return;
+    source_hold(sources, &f->source, SOURCE_LEASE_S, f->known);
+    source_ask(sources, &f->source, f->known->until_us, &f->now);
+    if (m->peer->failure != CLI_OK) return;
+    find_reach(f, sources->members.cluster);
+    if (f->is_broken && !f->reads) source_hold(sources, &f->source, 0, NULL);
+}
+
+/* ---- one piece */
+
+/* The frames lie in the order of the segments. A part whose node fails stays as it was. Returns whether the piece is full. */
+static bool read_part(struct archive *a, struct sources *sources, struct follower *f)
+{
+    struct part *p = f->known;
+    struct peer *node = f->source.member->peer;
     struct buf ranges = {.tag = MEM_CONN}, ordered = {.tag = MEM_CONN};
+    size_t had = a->frames.len;
     bool full = false;
-    if (!source_ranges(source, p, &ranges)) ranges.len = 0;
+    if (!source_ranges(&f->source, p, &ranges)) ranges.len = 0;
     EACH_IN (const struct log_range, r, &ranges) {
         struct segment s = *tip_of(p, r);
         size_t start = a->frames.len;
-        s.from = s.frames.end;
         s.frames.first_us = 0;
-        full |=
-            source_read(&a->sources, source, r, until_us, &s.frames, PIECE_FRAME_BYTES, &a->frames);
+        full |= source_read(sources, &f->source, r, f->until_us, &s.frames, PIECE_FRAME_BYTES,
+                            &a->frames);
         s.bytes = a->frames.len - start;
         s.sum = s.bytes > 0 ? xxh3(bytes_view(a->frames.data + start, s.bytes)) : 0;
+        assert(node->failure != CLI_OK || s.bytes == s.frames.end - s.from);
         buf_add(&ordered, &s, sizeof s);
     }
-    buf_free(&p->segments);
-    p->segments = ordered;
+    if (node->failure == CLI_OK) {
+        swap(&p->segments, &ordered);
+    } else {
+        a->frames.len = had;
+        f->reads = f->is_current = full = false;
+        f->is_broken |= strncmp(node->why, "LOGGONE", 7) == 0;
+    }
+    buf_free(&ordered);
     buf_free(&ranges);
     return full;
 }
 
-/* A piece has the users and settings only if they have changed, because there may be thousands. */
-static void format_piece(struct archiver *a, bool full)
+static bool has_one_line(const struct buf *lines)
 {
-    if (!full) sources_read_definitions(&a->sources, &a->tips);
-    if (bytes_equal(buf_bytes(&a->tips.users), buf_bytes(&a->defined.users)) &&
-        bytes_equal(buf_bytes(&a->tips.settings), buf_bytes(&a->defined.settings)))
+    struct bytes rest = buf_bytes(lines);
+    (void)fields_cut(&rest, '\n');
+    return rest.len == 0;
+}
+
+/* Returns true if there is news of its slots or its clock. */
+static bool take_end(struct follower *f)
+{
+    struct part *known = f->known, *now = &f->now;
+    bool has_news = !has_one_line(&now->slots) || !has_one_line(&now->clock);
+    assert(f->until_us >= known->until_us);
+    if (now->slots.len > 0) swap(&known->slots, &now->slots);
+    swap(&known->clock, &now->clock);
+    known->until_us = f->until_us;
+    known->keys = now->keys;
+    f->reads = false;
+    return has_news;
+}
+
+/* A piece has the users and settings only if they have changed, because there may be thousands. */
+static bool read_definitions(struct archive *a, struct sources *sources)
+{
+    sources_read_definitions(sources, &a->tips);
+    if (sources->node->failure != CLI_OK ||
+        (bytes_equal(buf_bytes(&a->tips.users), buf_bytes(&a->defined.users)) &&
+         bytes_equal(buf_bytes(&a->tips.settings), buf_bytes(&a->defined.settings))))
         a->tips.users.len = a->tips.settings.len = 0;
+    return a->tips.users.len > 0;
+}
+
+static bool write_piece(struct archive *a)
+{
+    struct store *store = &a->repository->store;
+    struct store_name name = piece_name(++a->pieces, a->tips.until_us);
+    a->file.len = 0;
     manifest_format(&a->tips, &a->file);
     manifest_take_definitions(&a->defined, &a->tips);
     buf_add_bytes(&a->file, buf_bytes(&a->frames));
+    keep_tips(&a->tips);
+    enum cli_exit code =
+        store_put(store, store_path("%s/archive/%s", a->name, name.text).text, buf_bytes(&a->file));
+    if (code != CLI_OK) (void)store_fail(store, code, "backup run");
+    return code == CLI_OK;
+}
+
+/* ---- a round */
+
+static const struct follower *follower_of(const struct buf *followers, const char *id)
+{
+    EACH_IN (const struct follower, f, followers) {
+        if (strcmp(f->known->node, id) == 0) return f;
+    }
+    return NULL;
+}
+
+static bool serves(const struct member *m, const struct manifest *states)
+{
+    EACH_IN (const struct part, p, &states->parts) {
+        if (strcmp(p->node, m->id) == 0 && !p->from_replica &&
+            claims_serve(claims_line(&p->slots, INT64_MAX)))
+            return true;
+    }
+    return m->slots > 0;
+}
+
+/* Sets *until_us to the earliest end of the parts that are current. */
+static enum round judge(struct sources *sources, const struct manifest *states,
+                        const struct buf *followers, int64_t *until_us)
+{
+    bool waits = sources->node->failure != CLI_OK, ends = false;
+    struct buf current = {.tag = MEM_CONN};
+    struct slot_set covered = {{0}};
+    uint32_t assigned = 0;
+    EACH_MEMBER (m, &sources->members) {
+        const struct follower *f = follower_of(followers, m->id);
+        assigned += m->slots;
+        if (!serves(m, states)) continue;
+        ends |= f == NULL || f->is_broken;
+        waits |= f != NULL && f->is_broken ? m->failed
+                 : f != NULL               ? !f->is_current
+                                           : m->peer == NULL || m->peer->failure != CLI_OK;
+    }
+    *until_us = INT64_MAX;
+    EACH_IN (const struct follower, f, followers) {
+        int64_t us = part_time_of(f->known, f->known->until_us);
+        if (f->is_current)
+            buf_add(&current, &(struct claimant){.part = f->known}, sizeof(struct claimant));
+        if (f->is_current && us < *until_us) *until_us = us;
+    }
+    (void)claims_resolve(&current, AT_THE_END);
+    EACH_IN (const struct claimant, c, &current) {
+        slot_set_unite(&covered, &c->slots);
+    }
+    buf_free(&current);
+    if (ends && (!waits || sources->node->failure != CLI_OK)) return ROUND_ENDS;
+    if (waits || *until_us == INT64_MAX || slot_set_count(&covered) < assigned) return ROUND_WAITS;
+    return ROUND_WHOLE;
+}
+
+static bool is_idle_piece_due(uint64_t rounds)
+{
+    return rounds <= IDLE_ROUNDS_WRITTEN || (rounds & (rounds - 1)) == 0 ||
+           rounds % IDLE_ROUNDS_MAX == 0;
 }
 
 /* A piece that is full does not reach further than the one before it; the next one follows at once. */
-static enum outcome write_pieces(struct archiver *a, const int64_t *until_us)
+static bool read_frames(struct archive *a, struct sources *sources, struct buf *followers,
+                        bool *has_news_out)
 {
-    struct store *store = &a->repository->store;
     for (bool full = true; full;) {
         full = false;
-        a->frames.len = a->file.len = 0;
-        for (size_t i = 0; i < a->sources.count; i++)
-            full |= read_part(a, i, until_us[i]);
-        const struct peer *failed = sources_failed(&a->sources);
-        if (failed != NULL) return strncmp(failed->why, "LOGGONE", 7) == 0 ? BROKEN : FAILED;
-        for (size_t i = 0; i < a->sources.count && !full; i++) {
-            manifest_part(&a->tips, i)->until_us = until_us[i];
-            if (i == 0 || until_us[i] < a->tips.until_us) a->tips.until_us = until_us[i];
+        a->frames.len = 0;
+        EACH_IN (struct follower, f, followers) {
+            if (f->reads) full |= read_part(a, sources, f);
         }
-        format_piece(a, full);
-        if (sources_failed(&a->sources) != NULL) return FAILED;
-        struct store_name name = piece_name(++a->pieces, a->tips.until_us);
-        enum cli_exit code = store_put(store, store_path("%s/archive/%s", a->name, name.text).text,
-                                       buf_bytes(&a->file));
-        if (code != CLI_OK) (void)store_fail(store, code, "backup run");
-        if (code != CLI_OK) return FAILED;
+        *has_news_out |= a->frames.len > 0;
+        if (full && !write_piece(a)) return false;
     }
-    return ARCHIVED;
-}
-
-static void remember_members(struct archiver *a)
-{
-    if (!a->sources.members.cluster || a->node->failure != CLI_OK) return;
-    a->seeds.len = 0;
-    EACH_MEMBER (m, &a->sources.members) {
-        struct seed s = {.port = m->own.target.port};
-        snprintf(s.host, sizeof s.host, "%s", m->own.target.host);
-        buf_add(&a->seeds, &s, sizeof s);
+    EACH_IN (struct follower, f, followers) {
+        if (f->reads) *has_news_out |= take_end(f);
     }
+    return true;
 }
 
-static enum outcome archive(struct archiver *a)
+enum round archive_round(struct archive *a, struct sources *sources, const struct manifest *states,
+                         bool must_write)
 {
-    sources_open(&a->sources, a->node, a->create.token);
-    a->sources.max_rate = (double)a->create.max_rate;
-    remember_members(a);
-    size_t bytes = (a->sources.count + 1) * sizeof(int64_t);
-    int64_t *until_us = mem_alloc(MEM_CONN, bytes);
-    enum outcome outcome = sources_failed(&a->sources) != NULL ? FAILED
-                           : match_sources(a)                  ? ask_parts(a, until_us)
-                                                               : BROKEN;
-    if (outcome == ARCHIVED) outcome = write_pieces(a, until_us);
-    if (outcome == ARCHIVED) sources_note(&a->sources, a->backup_us, a->tips.until_us);
-    if (outcome == FAILED) (void)sources_check(&a->sources);
-    mem_free(MEM_CONN, until_us, bytes);
-    sources_close(&a->sources);
-    return outcome;
-}
-
-/* ---- the schedule */
-
-/* The address that was given comes first: it may be a name that follows the cluster. */
-static bool connect_any(struct archiver *a, const struct target *given)
-{
-    static struct seed chosen;
-    a->node->target = *given;
-    if (peer_connect(a->node)) return true;
-    EACH_IN (const struct seed, s, &a->seeds) {
-        chosen = *s;
-        a->node->target.host = chosen.host;
-        a->node->target.port = chosen.port;
-        a->node->target.socket = NULL;
-        if (peer_connect(a->node)) return true;
+    struct buf followers = {.tag = MEM_CONN};
+    bool has_news = false;
+    int64_t until_us;
+    enum round result = ROUND_FAILED;
+    EACH_IN (struct part, p, &a->tips.parts) {
+        struct follower f = {.known = p};
+        ask(&f, sources);
+        buf_add(&followers, &f, sizeof f);
     }
-    (void)peer_check(a->node);
-    return false;
-}
-
-/* Leases of the last backup keep the log behind it only. The next one needs the checkpoint, too. */
-static enum cli_exit begin_backup(struct archiver *a, const struct schedule *s)
-{
-    sources_open(&a->sources, a->node, a->create.token);
-    EACH_MEMBER (m, &a->sources.members) {
-        if (!m->failed && member_peer(m)->failure == CLI_OK)
-            source_hold(&a->sources, &(struct source){.member = m}, 0, NULL);
+    if (read_frames(a, sources, &followers, &has_news)) {
+        has_news |= read_definitions(a, sources);
+        result = judge(sources, states, &followers, &until_us);
+        if (result == ROUND_WHOLE && until_us > a->tips.until_us) a->tips.until_us = until_us;
+        has_news |= a->was_whole != (result == ROUND_WHOLE);
+        a->was_whole = result == ROUND_WHOLE;
+        a->idle_rounds = has_news ? 0 : a->idle_rounds + 1;
+        bool is_due =
+            has_news || (result != ROUND_ENDS && (must_write || is_idle_piece_due(a->idle_rounds)));
+        if (is_due && !write_piece(a)) result = ROUND_FAILED;
     }
-    sources_close(&a->sources);
-    enum cli_exit code = backup_create(a->repository, a->node, &a->create);
-    if (code == CLI_OK) code = resume(a);
-    if (code == CLI_OK && (s->keep.seconds > 0 || s->keep.count > 0))
-        (void)repository_prune(a->repository, &s->keep); /* It has reported a failure. */
-    (void)fflush(stdout);
-    return code;
-}
-
-static enum cli_exit turn(struct archiver *a, const struct schedule *s, bool is_last)
-{
-    enum outcome outcome = a->name[0] != 0 ? archive(a) : BROKEN;
-    if (outcome == FAILED) return CLI_FAILED;
-    if (is_last && outcome == BROKEN)
-        return cli_fail(CLI_FAILED, "The next run makes a new backup.",
-                        "backup: stopped while the WAL could not be archived");
-    bool due = !is_last && (double)(clock_wall_us(&clock_real) - a->backup_us) >= s->every_s * 1e6;
-    if (outcome == BROKEN && a->name[0] != 0)
-        fprintf(stderr, "a primary is another one, or its log does not go on where the archive "
-                        "ends: a new backup follows\n");
-    if (outcome == BROKEN && !peer_connect(a->node)) return peer_check(a->node);
-    return outcome == BROKEN || due ? begin_backup(a, s) : CLI_OK;
-}
-
-static void wait_for(double seconds)
-{
-    for (double end_s = cli_now_s() + seconds; !cli_interrupted && cli_now_s() < end_s;)
-        cli_sleep(end_s - cli_now_s() < 0.1 ? end_s - cli_now_s() : 0.1);
-}
-
-enum cli_exit backup_run(struct repository *r, struct peer *node, const struct schedule *s)
-{
-    struct archiver a = {.repository = r,
-                         .node = node,
-                         .create = s->create,
-                         .seeds.tag = MEM_CONN,
-                         .frames.tag = MEM_CONN,
-                         .file.tag = MEM_CONN};
-    const struct target given = node->target;
-    double retry_s = s->interval_s;
-    a.create.from_primaries = true;
-    a.create.token =
-        (xxh3(bytes_of(r->store.root)) >> 1) | 1; /* The next run takes the leases over. */
-    manifest_init(&a.tips);
-    manifest_init(&a.defined);
-    cli_catch_stop();
-    enum cli_exit code = resume(&a);
-    if (code == CLI_OK) code = turn(&a, s, false);
-    for (bool stops = code != CLI_OK; !stops;) {
-        wait_for(code == CLI_OK ? s->interval_s : retry_s);
-        stops = atomic_exchange(&cli_interrupted, false); /* One more piece is written then. */
-        retry_s = code == CLI_OK ? s->interval_s : retry_s < RETRY_S_MAX ? retry_s * 1.25 : retry_s;
-        code = code == CLI_OK ? CLI_OK : resume(&a);
-        if (code == CLI_OK) code = connect_any(&a, &given) ? turn(&a, s, stops) : CLI_FAILED;
+    EACH_IN (struct follower, f, &followers) {
+        buf_free(&f->now.log);
+        buf_free(&f->now.slots);
+        buf_free(&f->now.clock);
     }
-    manifest_free(&a.tips);
-    manifest_free(&a.defined);
-    buf_free(&a.seeds);
-    buf_free(&a.frames);
-    buf_free(&a.file);
-    return code;
+    buf_free(&followers);
+    return result;
+}
+
+int64_t archive_find_gap(const struct manifest *before, const struct manifest *after)
+{
+    struct buf all = {.tag = MEM_CONN};
+    int64_t gap_us = 0;
+    claims_add(&all, before);
+    claims_add(&all, after);
+    if (before->until_us < after->until_us && claims_resolve(&all, before->until_us + 1) >= 0)
+        gap_us = before->until_us + 1;
+    EACH_IN (const struct part, p, &before->parts) {
+        int64_t us = part_time_of(p, p->until_us) + 1;
+        if (us > before->until_us && us < after->until_us && (gap_us == 0 || us < gap_us) &&
+            claims_resolve(&all, us) >= 0)
+            gap_us = us;
+    }
+    buf_free(&all);
+    return gap_us;
 }

@@ -1,5 +1,6 @@
 /* The two sides of a move learn of its end at different times. While both claim a slot, the newer map is right. While neither
- * does, the target has all its keys already: it was staging them, and the source was frozen. */
+ * does, the target has all its keys already: it was staging them, and the source was frozen. That
+ * counts only if the source is seen to have given the slot up. A replica's claims have version 0, so they yield to any primary's. */
 #include "cli/backup/claims.h"
 
 #include "shard/base/num.h"
@@ -28,67 +29,103 @@ bool claims_equal(struct bytes a, struct bytes b)
     return bytes_equal(a, b);
 }
 
-static void read_claim(const struct part *p, int64_t at_us, struct claim *out)
+static void parse_claim(struct bytes line, struct claim *out)
 {
-    struct bytes line = claims_line(&p->slots, at_us);
     if (!num_parse_u64(fields_cut(&line, ' '), &out->version)) out->version = 0;
     out->owned = slot_set_parse(fields_cut(&line, ' '), ',');
     out->staged = slot_set_parse(fields_cut(&line, ' '), ',');
     out->importing = slot_set_parse(line, ',');
 }
 
-/* Returns `count` if there is none. */
-static size_t owner_of(const struct claim *claims, size_t count, uint32_t slot)
+bool claims_serve(struct bytes line)
 {
-    size_t owner = count, stager = count;
-    for (size_t i = 0; i < count; i++) {
-        if (slot_set_has(&claims[i].owned, slot) &&
-            (owner == count || claims[i].version > claims[owner].version))
-            owner = i;
-        if (slot_set_has(&claims[i].staged, slot) || slot_set_has(&claims[i].importing, slot))
-            stager = i;
-    }
-    return owner < count ? owner : stager;
+    struct claim c;
+    parse_claim(line, &c);
+    return c.version > 0 && slot_set_count(&c.owned) + slot_set_count(&c.importing) > 0;
 }
 
-/* A slot that no part has ever owned had no owner in the cluster, and so no keys. */
-static bool was_ever_owned(const struct manifest *m, uint32_t slot, struct slot_set *ever,
-                           bool *known)
+void claims_add(struct buf *claimants, const struct manifest *m)
 {
     EACH_IN (const struct part, p, &m->parts) {
-        for (struct bytes rest = buf_bytes(&p->slots); !*known && rest.len > 0;) {
-            struct bytes line = fields_cut(&rest, '\n');
-            (void)fields_cut(&line, ' ');
-            (void)fields_cut(&line, ' ');
-            struct slot_set owned = slot_set_parse(fields_cut(&line, ' '), ',');
-            slot_set_unite(ever, &owned);
-        }
+        buf_add(claimants, &(struct claimant){.part = p}, sizeof(struct claimant));
     }
-    *known = true;
-    return slot_set_has(ever, slot);
 }
 
-int32_t claims_resolve(const struct manifest *m, int64_t at_us, struct slot_set *sets_out,
-                       struct slot_set *shared_out)
+struct verdict {
+    struct {
+        struct claimant *owner, *stager;
+        uint64_t version;
+    } of[SLOT_COUNT];
+    struct slot_set
+        ever; /* A slot that no part has ever owned had no owner in the cluster, and so no keys. */
+    struct slot_set given_up; /* A part that reaches this moment has owned them as a primary. */
+    struct slot_set importing, imported; /* by any part; by one that reaches this moment */
+};
+
+static void read_past(struct verdict *v, const struct part *p, bool covers, int64_t stamp_us)
 {
-    size_t count = COUNT_IN(struct part, &m->parts);
-    struct claim *claims = mem_zalloc(MEM_CONN, count * sizeof *claims);
-    struct slot_set ever = {{0}};
-    bool known = false;
+    struct claim c;
+    for (struct bytes rest = buf_bytes(&p->slots); rest.len > 0;) {
+        struct bytes line = fields_cut(&rest, '\n');
+        int64_t us;
+        if (!num_parse_i64(fields_cut(&line, ' '), &us)) continue;
+        parse_claim(line, &c);
+        slot_set_unite(&v->ever, &c.owned);
+        if (covers && us <= stamp_us && c.version > 0) slot_set_unite(&v->given_up, &c.owned);
+    }
+}
+
+static void hear(struct verdict *v, struct claimant *who, int64_t time_us)
+{
+    const struct part *p = who->part;
+    bool covers = time_us == AT_THE_END || part_covers(p, time_us);
+    int64_t stamp_us = part_stamp_of(p, time_us);
+    struct claim c;
+    parse_claim(claims_line(&p->slots, stamp_us), &c);
+    read_past(v, p, covers && c.version > 0, stamp_us);
+    slot_set_unite(&v->importing, &c.importing);
+    who->slots = covers ? c.importing : (struct slot_set){{0}};
+    slot_set_unite(&v->imported, &who->slots);
+    for (uint32_t slot = 0; covers && slot < SLOT_COUNT; slot++) {
+        if (slot_set_has(&c.staged, slot) || slot_set_has(&c.importing, slot))
+            v->of[slot].stager = who;
+        if (!slot_set_has(&c.owned, slot) ||
+            (v->of[slot].owner != NULL && c.version <= v->of[slot].version))
+            continue;
+        v->of[slot].owner = who;
+        v->of[slot].version = c.version;
+    }
+}
+
+int32_t claims_resolve(struct buf *claimants, int64_t time_us)
+{
+    struct verdict *v = mem_zalloc(MEM_CONN, sizeof *v);
     int32_t missing = -1;
-    *shared_out = ever;
-    for (size_t i = 0; i < count; i++) {
-        read_claim(manifest_part(m, i), at_us, &claims[i]);
-        sets_out[i] = claims[i].importing;
-        slot_set_unite(shared_out, &claims[i].importing);
+    EACH_IN (struct claimant, who, claimants) {
+        hear(v, who, time_us);
     }
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
-        size_t owner = owner_of(claims, count, slot);
-        if (owner < count)
-            slot_set_add(&sets_out[owner], slot);
-        else if (missing < 0 && was_ever_owned(m, slot, &ever, &known))
-            missing = (int32_t)slot;
+        struct claimant *owner = v->of[slot].owner;
+        if (owner == NULL && slot_set_has(&v->given_up, slot)) owner = v->of[slot].stager;
+        if (owner != NULL) slot_set_add(&owner->slots, slot);
+        bool lacks_keys =
+            owner == NULL ? slot_set_has(&v->ever, slot) || v->of[slot].stager != NULL
+                          : slot_set_has(&v->importing, slot) && !slot_set_has(&v->imported, slot);
+        if (missing < 0 && lacks_keys) missing = (int32_t)slot;
     }
-    mem_free(MEM_CONN, claims, count * sizeof *claims);
+    mem_free(MEM_CONN, v, sizeof *v);
     return missing;
+}
+
+uint32_t claims_count(const struct manifest *m)
+{
+    struct buf claimants = {.tag = MEM_CONN};
+    struct slot_set all = {{0}};
+    claims_add(&claimants, m);
+    (void)claims_resolve(&claimants, AT_THE_END);
+    EACH_IN (const struct claimant, c, &claimants) {
+        slot_set_unite(&all, &c->slots);
+    }
+    buf_free(&claimants);
+    return slot_set_count(&all);
 }

@@ -5,13 +5,25 @@
 #include "cli/backup/manifest.h"
 #include "cli/slot_set.h"
 
-/* The line of a part's `slots` that is in force at that time, without the time; empty if there is none. */
-struct bytes claims_line(const struct buf *slots, int64_t at_us);
+#define AT_THE_END INT64_MAX /* a moment: each part as far as it reaches */
+
+/* The line of a part's `slots` that is in force at that stamp, without the stamp; empty if there is none. */
+struct bytes claims_line(const struct buf *slots, int64_t stamp_us);
 /* Do two such lines name the same slots? */
 bool claims_equal(struct bytes a, struct bytes b);
-/* Fills one set for each part. *shared_out gets the slots that were moving key by key, which two parts have. Returns a slot
- * that no part can give, or -1. */
-int32_t claims_resolve(const struct manifest *m, int64_t at_us, struct slot_set *sets_out,
-                       struct slot_set *shared_out);
+/* Is that the line of a primary which owns or imports slots? */
+bool claims_serve(struct bytes line);
+
+/* One part among those of one or more backups. */
+struct claimant {
+    const struct part *part;
+    struct slot_set slots; /* claims_resolve() sets them. */
+};
+void claims_add(struct buf *claimants, const struct manifest *m);
+/* Gives each slot to the part that had it at that time; one that was moving key by key goes to two. Returns a slot that no part can
+ * give, or -1. */
+int32_t claims_resolve(struct buf *claimants, int64_t time_us);
+/* The number of slots that the parts have together at their ends. */
+uint32_t claims_count(const struct manifest *m);
 
 #endif

@@ -28,6 +28,7 @@ struct creating {
     struct file_check check;
     uint64_t total_bytes, shared_bytes;
     uint32_t lost_slots;
+    bool has_stand_in;
 };
 
 /* ---- the moment */
@@ -35,7 +36,7 @@ struct creating {
 static void ask_all(struct creating *c)
 {
     for (size_t i = 0; i < c->sources.count; i++)
-        source_ask(&c->sources.all[i], 0, manifest_part(&c->manifest, i));
+        source_ask(&c->sources, &c->sources.all[i], 0, manifest_part(&c->manifest, i));
 }
 
 /* The commands leave together, so that the pause is short. */
@@ -94,7 +95,7 @@ static void ask_replicas(struct creating *c, struct stand_in *stand_ins, struct 
         if (PEER_TRY(c->sources.all[i].member->peer, "WAIT", count, REPLICA_WAIT_MS)->integer <
             s->replicas)
             continue;
-        source_ask(&s->source, 0, part);
+        source_ask(&c->sources, &s->source, 0, part);
         s->has_all =
             s->source.member->peer->failure == CLI_OK &&
             claims_equal(claims_line(&part->slots, INT64_MAX), claims_line(&own->slots, INT64_MAX));
@@ -147,6 +148,45 @@ static bool mark_in_pause(struct creating *c, struct stand_in *stand_ins, struct
     return held && slots == sum_of_slots(&c->manifest);
 }
 
+static const struct part *held_part(const struct creating *c, const struct member *m)
+{
+    if (c->options->held == NULL) return NULL;
+    EACH_IN (const struct part, p, &c->options->held->parts) {
+        if (strcmp(p->node, m->id) == 0) return p;
+    }
+    return NULL;
+}
+
+/* A checkpoint that was written since the archive's last piece would leave a gap, so the backup begins with the one before it. */
+static void reach_back(struct creating *c, size_t index)
+{
+    const struct source *s = &c->sources.all[index];
+    const struct part *held = held_part(c, s->member);
+    struct part *part = manifest_part(&c->manifest, index);
+    struct buf log = {.tag = MEM_CONN};
+    if (held == NULL || s->woke_us > held->until_us || part->from_us > held->until_us) return;
+    buf_add_bytes(&log, buf_bytes(&held->log));
+    if (journal_extend(&log, s->history)) {
+        part->log.len = 0;
+        buf_add_bytes(&part->log, buf_bytes(&log));
+    }
+    buf_free(&log);
+}
+
+static void describe_moment(struct creating *c)
+{
+    const struct source *first = c->sources.all;
+    struct manifest *m = &c->manifest;
+    snprintf(m->origin, sizeof m->origin, "%.*s", BYTES_ARG(first->origin));
+    m->step_us = first->step_us;
+    for (size_t i = 0; i < c->sources.count; i++) {
+        reach_back(c, i);
+        if (c->sources.all[i].step_us == 0)
+            m->step_us = 0; /* That clock has shown the same time all along. */
+    }
+    m->step_by_us = m->step_us != 0 ? first->step_by_us : 0;
+}
+
 static bool mark_moment(struct creating *c)
 {
     size_t count = c->sources.count;
@@ -156,6 +196,9 @@ static bool mark_moment(struct creating *c)
     manifest_init(&theirs);
     for (size_t i = 0; i < count; i++) {
         (void)manifest_add_part(&c->manifest);
+        if (c->options->token != 0 && held_part(c, c->sources.all[i].member) == NULL)
+            source_hold(&c->sources, &c->sources.all[i], 0,
+                        NULL); /* An old lease would keep another checkpoint. */
         source_hold(&c->sources, &c->sources.all[i], SOURCE_LEASE_S, NULL);
         if (!c->options->from_primaries)
             stand_ins[i].source = find_replica(c, c->sources.all[i].member, &stand_ins[i].replicas);
@@ -165,6 +208,7 @@ static bool mark_moment(struct creating *c)
     if ((count > 1 || any) && sources_failed(&c->sources) == NULL)
         fits = mark_in_pause(c, stand_ins, &theirs);
     if (sources_failed(&c->sources) == NULL) take_replicas(c, stand_ins, &theirs);
+    if (sources_failed(&c->sources) == NULL) describe_moment(c);
     manifest_free(&theirs);
     mem_free(MEM_CONN, stand_ins, count * sizeof *stand_ins);
     return fits;
@@ -173,17 +217,22 @@ static bool mark_moment(struct creating *c)
 /* Every slot that has an owner must be in one part. */
 static bool covers_cluster(const struct creating *c)
 {
-    size_t count = c->sources.count;
-    struct slot_set *sets = mem_alloc(MEM_CONN, count * sizeof *sets), shared, all = {{0}};
     uint32_t assigned = 0;
-    (void)claims_resolve(&c->manifest, INT64_MAX, sets, &shared);
-    for (size_t i = 0; i < count; i++)
-        slot_set_unite(&all, &sets[i]);
     EACH_MEMBER (m, &c->sources.members) {
         assigned += m->slots;
     }
-    mem_free(MEM_CONN, sets, count * sizeof *sets);
-    return slot_set_count(&all) + c->lost_slots == assigned;
+    return claims_count(&c->manifest) + c->lost_slots == assigned;
+}
+
+/* A node that was a primary when the members were listed may have been replaced since. */
+static bool roles_hold(const struct creating *c)
+{
+    for (size_t i = 0; i < c->sources.count && c->sources.members.cluster; i++) {
+        const struct part *p = manifest_part(&c->manifest, i);
+        struct bytes line = claims_line(&p->slots, INT64_MAX);
+        if (!p->from_replica && fields_skip(&line, "0 ")) return false;
+    }
+    return true;
 }
 
 /* ---- what is not in the WAL */
@@ -341,7 +390,8 @@ static void count_total(struct creating *c)
     c->manifest.until_us = INT64_MAX;
     for (size_t i = 0; i < c->sources.count; i++) {
         const struct part *part = manifest_part(&c->manifest, i);
-        if (part->until_us < c->manifest.until_us) c->manifest.until_us = part->until_us;
+        int64_t until_us = part_time_of(part, part->until_us);
+        if (until_us < c->manifest.until_us) c->manifest.until_us = until_us;
         if (!source_ranges(&c->sources.all[i], part, &ranges)) break;
         EACH_IN (const struct log_range, r, &ranges) {
             c->total_bytes += r->to - r->from;
@@ -418,7 +468,7 @@ static void report(struct creating *c)
         printf(", %.1f MB of them shared with %s", (double)c->shared_bytes / 1e6,
                c->previous->name);
     printf("\n%s/%s\n", c->repository->store.root, c->name);
-    if (c->lost_slots == 0)
+    if (!c->manifest.is_partial)
         sources_note(&c->sources, c->manifest.until_us,
                      c->options->token != 0 ? c->manifest.until_us : 0);
 }
@@ -434,8 +484,10 @@ static enum cli_exit take_place(struct creating *c)
         m->sequence = b->sequence + 1;
         if (b->kind == BACKUP_WHOLE) last = b;
     }
+    bool adopts =
+        last != NULL && c->options->adopted != NULL && strcmp(c->options->adopted, last->name) == 0;
     if (last != NULL)
-        m->era = last->manifest.era + (m->until_us + CLOCKS_AGREE_US < last->archived_us);
+        m->era = last->manifest.era + (adopts || m->until_us + CLOCKS_AGREE_US < last->archived_us);
     return repository_admit(c->repository, m, c->options->adopted);
 }
 
@@ -445,12 +497,11 @@ static enum cli_exit attempt(struct creating *c, bool *again_out)
     bool fits = sources_failed(&c->sources) == NULL && mark_moment(c);
     if (sources_failed(&c->sources) == NULL) read_definitions(c);
     enum cli_exit code = sources_check(&c->sources);
-    *again_out = code == CLI_OK && !(fits && covers_cluster(c));
+    *again_out = code == CLI_OK && !(fits && covers_cluster(c) && roles_hold(c));
     if (code == CLI_OK && !*again_out) code = take_place(c);
     if (code == CLI_OK && !*again_out) code = write_backup(c);
     if (code == CLI_OK && !*again_out) report(c);
-    for (size_t i = 0;
-         i < c->sources.count && (c->options->token == 0 || code != CLI_OK || *again_out); i++)
+    for (size_t i = 0; i < c->sources.count && c->options->token == 0; i++)
         source_hold(&c->sources, &c->sources.all[i], 0, NULL);
     return code;
 }
@@ -474,9 +525,11 @@ enum cli_exit backup_create(struct repository *r, struct peer *node, const struc
         bool again;
         cli_sleep(0.05 * i * i);
         manifest_init(&c.manifest);
-        sources_open(&c.sources, node, token);
-        if (o->token == 0) c.lost_slots = sources_drop_lost(&c.sources);
-        c.manifest.is_partial = c.lost_slots > 0;
+        sources_open(&c.sources, node, token, o->epoch_us);
+        if (o->token == 0) c.lost_slots = sources_replace_lost(&c.sources);
+        for (size_t k = 0; k < c.sources.count; k++)
+            c.has_stand_in |= c.sources.all[k].stands_in;
+        c.manifest.is_partial = c.lost_slots > 0 || c.has_stand_in;
         c.sources.max_rate = (double)o->max_rate;
         enum cli_exit code = attempt(&c, &again);
         sources_close(&c.sources);
@@ -484,11 +537,13 @@ enum cli_exit backup_create(struct repository *r, struct peer *node, const struc
         buf_free(&c.frames);
         buf_free(&c.file);
         file_check_free(&c.check);
-        if (!again && code == CLI_OK && c.lost_slots > 0)
+        if (!again && code == CLI_OK && (c.lost_slots > 0 || c.has_stand_in))
             return cli_fail(
                 CLI_UNHEALTHY,
                 "It is restored only if it is named. Make another when `moonctl health` passes.",
-                "backup: it is partial, and lacks %u slots", c.lost_slots);
+                "backup: it is partial: %s",
+                c.lost_slots > 0 ? store_path("it lacks %u slots", c.lost_slots).text
+                                 : "a replica stood in for its primary");
         if (!again) return code;
     }
     return cli_fail(CLI_REFUSED, "Try again when `moonctl health` passes.",

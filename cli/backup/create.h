@@ -11,14 +11,19 @@ struct create_options {
     const char *
         adopted; /* NULL, or the newest backup of another installation, whose place is taken over */
     uint64_t max_rate; /* bytes a second; 0: no limit */
-    uint64_t token;    /* 0, or of leases that outlast the backup */
+    /* The archiver sets the rest. */
+    uint64_t token; /* 0, or of leases that outlast the backup */
+    const struct manifest *
+        held; /* The WALs as these leases keep them: the backup reaches back to their checkpoints. */
+    int64_t epoch_us; /* as in struct clocks, or 0 */
 };
 /* Prints a summary and then the backup's URL. */
 enum cli_exit backup_create(struct repository *r, struct peer *node,
                             const struct create_options *o);
 
 struct schedule {
-    double every_s, interval_s;
+    double every_s, interval_s, prove_every_s;
+    const char *work_dir;
     struct retention keep;
     struct create_options create;
 };

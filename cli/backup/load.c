@@ -1,5 +1,7 @@
 #include "cli/backup/load.h"
 
+#include <unistd.h>
+
 #include "cli/backup/store.h"
 #include "cli/copy/definitions.h"
 #include "cli/output.h"
@@ -7,6 +9,8 @@
 #include "shard/base/num.h"
 #include "shard/rdb/types.h"
 
+#define TURN_KEYS 2048u
+#define TURN_BYTES (256u << 10)
 #define SOON_MS (INT64_C(86400) * 1000) /* A key that expires later outlasts the restore. */
 
 static int64_t now_ms(void)
@@ -102,7 +106,7 @@ static void take_record(struct load *l, struct bytes field, const struct slot_se
     struct bytes name = definition_name(&u, scratch);
     bool is_rule = u.engine == ENGINE_HISTORY;
     if (name.data == NULL || (u.engine == ENGINE_WORKSPACE && u.kind == WORKSPACE_DROP)) return;
-    if (is_rule && first && !l->kept_history) find_own_rules(l, u.db);
+    if (is_rule && first && !l->kept_history && !l->owns_rules) find_own_rules(l, u.db);
     if (!begins_with(name, l->prefix) ||
         (l->prefix.len > 0 && !l->of_workspace && !(is_rule && u.argc == 3)))
         return;
@@ -115,30 +119,73 @@ static void take_record(struct load *l, struct bytes field, const struct slot_se
     l->definitions += first && !(is_rule && u.argc > 3);
 }
 
-void load_part(struct load *l, struct peer *scratch, const struct slot_set *slots)
+static void take_library(struct load *l, struct bytes code)
 {
-    struct snapshot s;
-    bool first = !l->has_part;
-    int64_t begun_ms = now_ms();
-    l->has_part = true;
-    enum rdb_what what = snapshot_open(&s, scratch, NULL) ? RDB_ABOUT : RDB_BAD;
-    s.in.sums =
-        false; /* The bytes come through a Unix socket, and the WAL they were made from was checked. */
-    while (what != RDB_BAD && sink_is_ok(l->sink) && (what = snapshot_next(&s)) != RDB_END) {
-        if (what == RDB_KEY) take_key(l, &s, slots, begun_ms);
-        if (what == RDB_ABOUT && bytes_is(s.file.key, RECORD_FIELD))
-            take_record(l, s.file.value, slots, first);
-        if (what != RDB_FUNCTIONS || !first || l->prefix.len > 0) continue;
-        if (l->merges)
-            (void)definition_call(
-                l->sink, 0,
-                (const struct bytes[]){BYTES_LIT("FUNCTION"), BYTES_LIT("LOAD"), s.file.value}, 3);
-        else
-            library_load(l->sink, s.file.value);
-        l->definitions++;
+    if (l->merges)
+        (void)definition_call(
+            l->sink, 0, (const struct bytes[]){BYTES_LIT("FUNCTION"), BYTES_LIT("LOAD"), code}, 3);
+    else
+        library_load(l->sink, code);
+    l->definitions++;
+}
+
+/* Returns false at the end of the part. Definitions come before the keys, so the first turn has them all. */
+static bool take_turn(struct load *l, struct load_part *p, int64_t begun_ms)
+{
+    struct snapshot *s = &p->snapshot;
+    for (size_t keys = 0, bytes = 0; keys < TURN_KEYS && bytes < TURN_BYTES;) {
+        enum rdb_what what = sink_is_ok(l->sink) ? snapshot_next(s) : RDB_BAD;
+        if (what == RDB_BAD || what == RDB_END) return false;
+        if (what == RDB_KEY) {
+            take_key(l, s, p->slots, begun_ms);
+            keys++;
+            bytes += s->value.len;
+        }
+        if (what == RDB_ABOUT && bytes_is(s->file.key, RECORD_FIELD))
+            take_record(l, s->file.value, p->slots, p->is_first);
+        if (what == RDB_FUNCTIONS && p->is_first && l->prefix.len == 0)
+            take_library(l, s->file.value);
     }
-    snapshot_close(&s);
-    (void)sink_drain(l->sink);
+    return true;
+}
+
+static void go_back(struct load *l, const struct load *then, off_t spooled)
+{
+    l->sent = then->sent;
+    l->definitions = then->definitions;
+    l->has_part = then->has_part;
+    l->fields.len = then->fields.len;
+    l->expiries.len = then->expiries.len;
+    if (fseeko(l->spool, spooled, SEEK_SET) != 0 || ftruncate(fileno(l->spool), spooled) != 0)
+        l->sink->may_pass =
+            peer_fail(&l->sink->entry, CLI_FAILED, NULL, "the working folder cannot be written");
+}
+
+void load_start_over(struct load *l)
+{
+    go_back(l, &(struct load){.sent = 0}, 0);
+}
+
+void load_parts(struct load *l, struct load_part *parts, size_t count)
+{
+    const struct load then = *l;
+    off_t spooled = ftello(l->spool);
+    int64_t begun_ms = now_ms();
+    for (struct load_part *p = parts; p < parts + count; p++) {
+        p->is_first = !l->has_part;
+        l->has_part = true;
+        p->is_open = snapshot_open(&p->snapshot, p->scratch, NULL);
+        /* The bytes come through a Unix socket, and the WAL they were made from was checked. */
+        p->snapshot.in.sums = false;
+    }
+    for (bool goes_on = true; goes_on; l->tick(l->tick_ctx)) {
+        goes_on = false;
+        for (struct load_part *p = parts; p < parts + count; p++)
+            goes_on |= p->is_open = p->is_open && take_turn(l, p, begun_ms);
+    }
+    for (struct load_part *p = parts; p < parts + count; p++)
+        snapshot_close(&p->snapshot);
+    if (!sink_drain(l->sink)) go_back(l, &then, spooled);
 }
 
 /* ---- behind the keys */
@@ -211,17 +258,21 @@ static void set_horizon(struct load *l, const struct wal_record *u)
     }
 }
 
-static void send_history(struct load *l)
+/* With `forgets`, it takes back what an earlier attempt has sent, because an entry cannot be applied twice. */
+static void send_history(struct load *l, bool forgets)
 {
     struct buf field = {.tag = MEM_CONN};
     struct wal_record u;
     bool written = fflush(l->spool) == 0 && !ferror(l->spool);
     rewind(l->spool);
+    l->entries = 0;
     for (size_t len; written && sink_is_ok(l->sink) && fread(&len, sizeof len, 1, l->spool) == 1;
          l->entries++) {
         written = fread(buf_room(&field, len), 1, len, l->spool) == len &&
                   record_of_field(bytes_view(field.data, len), &l->args, &u);
+        if (forgets) u.kind = HISTORY_FORGET, u.argc = 1;
         if (written) sink_apply(l->sink, &u);
+        if (l->entries % 1024 == 0) l->tick(l->tick_ctx);
         if (l->entries % 1024 == 0)
             cli_progress("%llu entries of history restored", (unsigned long long)l->entries);
     }
@@ -239,6 +290,7 @@ static void await_index(struct load *l, const struct wal_record *u)
                        "indexing");
         if (busy->integer == 0 && busy->number == 0 && !bytes_is(busy->text, "1")) return;
         cli_progress("the index %s is being built", output_name(u->args[1]).text);
+        l->tick(l->tick_ctx);
         cli_sleep(0.02);
     }
 }
@@ -255,14 +307,50 @@ static bool merge_definition(struct load *l, const struct wal_record *u)
     return u->engine == ENGINE_HISTORY && l->kept_history;
 }
 
+/* Sends a command with each word that another one lists. */
+static void drop_each(struct sink *s, uint32_t db, const struct bytes *lister, uint32_t count,
+                      const char *command)
+{
+    struct buf names = {.tag = MEM_CONN};
+    const struct resp_value *listed = sink_call(s, s->lanes, db, lister, count);
+    for (uint32_t i = 0; i < listed->count; i++)
+        keep_field(&names, listed->items[i].text);
+    for (size_t at = 0, len; at < names.len; at += sizeof len + len) {
+        memcpy(&len, names.data + at, sizeof len);
+        struct bytes words[3] = {bytes_of(command), lister[count - 1]};
+        words[count] = bytes_view(names.data + at + sizeof len, len);
+        (void)definition_call(s, db, words, count + 1);
+    }
+    buf_free(&names);
+}
+
+void load_drop_definitions(struct sink *s)
+{
+    drop_each(s, 0, &BYTES_LIT("FT._LIST"), 1, "FT.DROPINDEX");
+    (void)definition_call(s, 0, (const struct bytes[]){BYTES_LIT("FUNCTION"), BYTES_LIT("FLUSH")},
+                          2);
+}
+
+static void drop_namesake(struct load *l, const struct wal_record *u)
+{
+    if (u->engine == ENGINE_SEARCH && u->kind == SEARCH_INDEX)
+        (void)definition_call(l->sink, u->db,
+                              (const struct bytes[]){BYTES_LIT("FT.DROPINDEX"), u->args[1]}, 2);
+    if (u->engine == ENGINE_SEARCH && u->kind == SEARCH_WORDS)
+        drop_each(l->sink, u->db, (const struct bytes[]){BYTES_LIT("FT.DICTDUMP"), u->args[1]}, 2,
+                  "FT.DICTDEL");
+}
+
 void load_finish(struct load *l)
 {
     struct wal_record u;
     bool has_rules = false;
+    for (size_t at = 0; l->replaces && next_record(l, &at, &u);)
+        drop_namesake(l, &u);
     for (size_t at = 0; next_record(l, &at, &u);) {
         if (l->merges && merge_definition(l, &u)) continue;
         if (!definition_apply(l->sink, &u, true) && u.engine == ENGINE_SEARCH &&
-            u.kind == SEARCH_INDEX)
+            u.kind == SEARCH_INDEX && !l->repeats)
             fprintf(stderr, "the target keeps its own index %s\n", output_name(u.args[1]).text);
     }
     for (size_t at = 0; !l->kept_history && !l->merges && next_record(l, &at, &u);) {
@@ -270,7 +358,8 @@ void load_finish(struct load *l)
         if (u.engine == ENGINE_HISTORY) set_horizon(l, &u);
     }
     if (has_rules && restores_slot_horizons(l)) send_slot_horizons(l);
-    if (sink_drain(l->sink) && has_rules) send_history(l);
+    if (sink_drain(l->sink) && has_rules && l->owns_rules) send_history(l, true);
+    if (sink_drain(l->sink) && has_rules) send_history(l, false);
     for (size_t at = 0; sink_drain(l->sink) && next_record(l, &at, &u);)
         if (u.engine == ENGINE_SEARCH && u.kind == SEARCH_INDEX) await_index(l, &u);
     cli_progress_end();

@@ -11,11 +11,16 @@
 struct load {
     /* Set by the caller. */
     struct sink *sink;
-    struct bytes prefix; /* of the keys that are wanted */
-    bool of_workspace;   /* The prefix is one, whose definitions are wanted too. */
-    bool merges;         /* Keys of the target stay. */
-    FILE *spool;         /* an empty file, for history */
-    uint64_t expected;   /* keys, for the progress; 0: not known */
+    struct bytes prefix;     /* of the keys that are wanted */
+    bool of_workspace;       /* The prefix is one, whose definitions are wanted too. */
+    bool merges;             /* Keys of the target stay. */
+    bool replaces;           /* Definitions of the target go. */
+    bool repeats;            /* An earlier attempt has written some of this. */
+    bool owns_rules;         /* That attempt has made the target's retention rules. */
+    void (*tick)(void *ctx); /* It is called now and then. */
+    void *tick_ctx;
+    FILE *spool;       /* an empty file, for history */
+    uint64_t expected; /* keys, for the progress; 0: not known */
     /* The result. */
     uint64_t sent, definitions, entries;
     bool
@@ -27,7 +32,19 @@ struct load {
     double begun_s;
 };
 void load_begin(struct load *l);
-void load_part(struct load *l, struct peer *scratch, const struct slot_set *slots);
+/* Deletes the target's indexes and libraries. */
+void load_drop_definitions(struct sink *s);
+
+struct load_part {
+    struct peer *scratch;
+    const struct slot_set *slots;
+    struct snapshot snapshot;
+    bool is_first, is_open;
+};
+/* Takes turns between the parts, so that their scratch nodes and the target's groups all work at once. If the sink fails, the load is
+ * as it was before, and the same parts can be given again. */
+void load_parts(struct load *l, struct load_part *parts, size_t count);
+void load_start_over(struct load *l);
 void load_finish(struct load *l);
 uint64_t
 load_count_volatile(const struct load *l); /* keys that were sent and may have expired by now */

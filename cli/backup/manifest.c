@@ -223,8 +223,12 @@ int64_t part_stamp_of(const struct part *p, int64_t time_us)
     struct era e;
     if (time_us >= TIME_MAX || !next_era(&lines, &e)) return time_us;
     int64_t stamp_us = time_us + e.ahead_us;
-    while (next_era(&lines, &e) && stamp_us >= e.stamp_us)
-        stamp_us = time_us + e.ahead_us > e.stamp_us ? time_us + e.ahead_us : e.stamp_us;
+    while (next_era(&lines, &e)) {
+        if (time_us + e.ahead_us >= e.stamp_us)
+            stamp_us = time_us + e.ahead_us;
+        else if (stamp_us >= e.stamp_us)
+            stamp_us = e.stamp_us;
+    }
     return stamp_us;
 }
 

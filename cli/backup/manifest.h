@@ -1,6 +1,6 @@
 /* cli/backup/manifest.h: what a backup holds, and the text that says it (docs/internals/formats/backup.md). A backup has one part for
  * each group: the checkpoint and WAL of one member, in segments. A piece of the archive has the same form.
- * A stamp is a time in a member's WAL, which never goes back (shard/journal/stamps.h). All other times are what people name. Pure. */
+ * A stamp is a time in a member's WAL, which never goes back (shard/base/steady.h). All other times are what people name. Pure. */
 #ifndef MOON_CLI_BACKUP_MANIFEST_H
 #define MOON_CLI_BACKUP_MANIFEST_H
 

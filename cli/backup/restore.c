@@ -1,20 +1,26 @@
-/* moonctl restore: chooses the backup, shows the plan, and downloads and checks all of it before the target is touched. Then one part
- * after the other is replayed by a scratch node (stage.h) and written into the target (load.h). */
+/* moonctl restore: chooses the backup, shows the plan, and downloads and checks all of it before the target is touched. Then the parts are
+ * replayed by scratch nodes (stage.h), some at a time, and written into the target (load.h). A key that is there already is kept, so
+ * whatever a failover or a kill has interrupted is simply sent again. */
 #include <errno.h>
 #include <stdlib.h>
 
+#include "cli/backup/choice.h"
 #include "cli/backup/claims.h"
 #include "cli/backup/load.h"
 #include "cli/backup/sealed.h"
 #include "cli/backup/stage.h"
+#include "cli/backup/target.h"
 #include "cli/moon.h"
 #include "cli/output.h"
+#include "shard/base/cpu.h"
 #include "shard/base/scope.h"
 #include "shard/base/time_text.h"
+#include "shard/base/xxh3.h"
 
 #define USAGE "moonctl restore URL… [OPTION…]"
 #define NEXT_USAGE "`moonctl restore --help` shows the form."
-#define NEXT_LIST "`moonctl backup list` shows the moments that can be restored."
+#define JOBS_MAX 16u
+#define MEMORY_PER_WAL_BYTE 4u /* A scratch node is taken to need at most so much. */
 #define URLS_MAX 256u
 
 static const char epilogue[] = "URL is one backup, or the folder or s3://bucket/prefix that holds "
@@ -36,14 +42,25 @@ struct restore {
     bool replaces, merges, data_only, dry_run, yes;
     size_t count; /* of URLs */
     struct repository *repositories;
-    struct backup *backup; /* of the first one */
-    int64_t at_us;         /* 0: the backup's own moment */
+    struct choice choice;  /* in the first one */
+    struct backup *backup; /* Both are those of the choice. */
+    int64_t at_us;
+    struct buf parts; /* struct staged */
+    uint32_t jobs;
+    uint64_t archive_bytes;
+    struct restore_target target;
     struct store work;
     struct scope scope;
     char workspace_id[SCOPE_ID_TEXT + 1];
     struct load load;
     uint64_t live; /* keys of the target that are in the way */
-    bool has_begun;
+    bool has_begun, resumes, drops_definitions;
+};
+struct staged {
+    size_t folder;
+    int64_t until_us; /* a stamp, or 0 */
+    uint64_t bytes;
+    struct slot_set slots;
 };
 
 static size_t parts_of(const struct restore *r)
@@ -54,60 +71,9 @@ static size_t parts_of(const struct restore *r)
 
 /* ---- which backup */
 
-/* An archive is exact. Before its own moment a backup shows what one member had, which a replica got a little late. */
-static struct backup *covering(struct repository *repository, int64_t at_us,
-                               enum cli_exit *code_out)
-{
-    struct backup *all = (void *)repository->backups.data, *found = NULL;
-    for (struct backup *b = all + COUNT_IN(struct backup, &repository->backups);
-         b > all && *code_out == CLI_OK;) {
-        if ((--b)->kind != BACKUP_WHOLE || (b->manifest.is_partial && !repository->named)) continue;
-        if (at_us <= b->until_us && at_us >= manifest_from_us(&b->manifest)) found = b;
-        if (at_us <= b->until_us) continue;
-        *code_out = backup_list_archive(repository, b);
-        if (at_us <= b->archived_us) return b;
-        if (found != NULL) break;
-    }
-    return found;
-}
-
 static struct backup *newest_of(const struct repository *repository)
 {
     return (struct backup *)(void *)(repository->backups.data + repository->backups.len) - 1;
-}
-
-static enum cli_exit choose(struct restore *r)
-{
-    struct repository *repository = r->repositories;
-    enum cli_exit code = CLI_OK;
-    if (repository->backups.len == 0)
-        return cli_fail(CLI_NOT_FOUND, NULL, "restore: there is no backup in %s", r->urls[0]);
-    struct backup *newest = newest_of(repository);
-    while (backup_is_partial(repository, newest) && !repository->named) {
-        if (newest-- == (void *)repository->backups.data)
-            return cli_fail(CLI_NOT_FOUND, "Name one to restore what it has.",
-                            "restore: all backups in %s are partial", r->urls[0]);
-    }
-    r->backup =
-        r->at_us == 0 || (newest->kind == BACKUP_DIRECTORY && repository_newest(repository) == NULL)
-            ? newest
-            : covering(repository, r->at_us, &code);
-    if (code != CLI_OK) return code;
-    if (r->backup == NULL)
-        return cli_fail(CLI_REFUSED, NEXT_LIST,
-                        "restore: no backup reaches %s; the newest moment is %s",
-                        time_text_of(r->at_us).text, time_text_of(newest->archived_us).text);
-    if (r->backup->kind == BACKUP_DAMAGED)
-        return cli_fail(CLI_UNHEALTHY, "Name an earlier one, or a moment.",
-                        "restore: the newest backup, %s, is damaged", newest->name);
-    if (r->backup->kind == BACKUP_DIRECTORY && r->at_us > r->backup->until_us &&
-        r->backup->until_us > 0)
-        return cli_fail(CLI_REFUSED, NEXT_LIST, "restore: %s ends at %s", newest->name,
-                        time_text_of(newest->until_us).text);
-    if (r->at_us != 0 || repository->named) return CLI_OK;
-    code = backup_list_archive(repository, newest);
-    if (newest->archived_us > newest->until_us) r->at_us = newest->archived_us;
-    return code;
 }
 
 static enum cli_exit open_all(struct restore *r)
@@ -129,7 +95,10 @@ static enum cli_exit open_all(struct restore *r)
             return cli_fail(CLI_UNHEALTHY, "Name an earlier one.",
                             "restore: the newest backup in %s is damaged", r->urls[i]);
     }
-    return choose(r);
+    enum cli_exit code = choice_make(r->repositories, r->at_us, &r->choice);
+    r->backup = r->choice.backup;
+    r->at_us = r->choice.at_us;
+    return code;
 }
 
 /* ---- the target */
@@ -155,7 +124,8 @@ static enum cli_exit check_target(struct restore *r)
         return cli_fail(CLI_REFUSED, "Restore into its primary.", "restore: %s is a replica",
                         s->entry.address);
     r->live = r->workspace != NULL && r->scope.len == 0 ? 0 : count_target(r);
-    if (!sink_is_ok(s) || r->live == 0 || r->replaces || r->merges) return peer_check(&s->entry);
+    if (!sink_is_ok(s) || r->live == 0 || r->replaces || r->merges || r->resumes)
+        return peer_check(&s->entry);
     return cli_fail(
         CLI_REFUSED,
         "--replace deletes them first; --merge keeps them, and adds the keys that are missing.",
@@ -213,7 +183,7 @@ static void clear_target(struct restore *r, struct peer *scratch)
         (r->prefix != NULL && count_wanted(r, scratch, &(bool){false}) == 0))
         return;
     (void)sink_scan(r->load.sink, r->load.prefix, always, NULL);
-    r->live = 0;
+    if (sink_is_ok(r->load.sink)) r->live = 0;
 }
 
 /* The last checks, with the first part loaded; then the target changes. */
@@ -235,7 +205,7 @@ static enum cli_exit begin(struct restore *r, struct peer *scratch)
             CLI_REFUSED, "Run `moonctl cluster upgrade finish`, or restore into a single node.",
             "restore: the backup has keys outside database 0, the only one of this cluster");
     r->has_begun = true;
-    clear_target(r, scratch);
+    restore_target_mark(&r->target);
     load_begin(&r->load);
     return peer_check(&s->entry);
 }
@@ -247,7 +217,7 @@ static void show_plan(const struct restore *r)
     const struct backup *b = r->backup;
     const struct sink *s = r->load.sink;
     FILE *to = output_format == OUTPUT_TABLE ? stdout : stderr;
-    int64_t us = r->at_us != 0 ? r->at_us : b->until_us;
+    int64_t us = r->at_us == AT_THE_END ? b->archived_us : r->at_us != 0 ? r->at_us : b->until_us;
     fprintf(to, "from   %s/%s: %zu part%s, %.1f MB", r->repositories->store.root, b->name,
             parts_of(r), parts_of(r) == 1 ? "" : "s", (double)b->bytes / 1e6);
     if (b->kind == BACKUP_WHOLE) fprintf(to, ", %s", keys_text(manifest_keys(&b->manifest)).text);
@@ -261,7 +231,8 @@ static void show_plan(const struct restore *r)
             to,
             "       A data directory holds one node: of a cluster, give that of each primary.\n");
     if (b->manifest.is_partial)
-        fprintf(to, "       It is PARTIAL: it lacks the slots of a group that was down.\n");
+        fprintf(to, "       It is PARTIAL: a primary was down, so it lacks its slots or perhaps "
+                    "its last writes.\n");
     fprintf(to, "as of  %s\n", us != 0 ? time_text_of(us).text : "its end");
     fprintf(to, "into   %s, %s %zu primar%s\n", s->entry.address,
             s->members.cluster ? "a cluster of" : "alone:", s->count, s->count == 1 ? "y" : "ies");
@@ -275,6 +246,10 @@ static void show_plan(const struct restore *r)
                 : b->manifest.settings.len > 0
                     ? "; users that the target lacks; settings of the cluster"
                     : "; users that the target lacks");
+    if (r->replaces && r->prefix == NULL && r->workspace == NULL)
+        fprintf(to, "       They replace the indexes and functions of the target.\n");
+    if (r->resumes && !r->replaces)
+        fprintf(to, "       This restore was begun before, and goes on.\n");
     if (r->live > 0)
         fprintf(to, "%s %s of the target\n", r->replaces ? "DELETES" : "keeps ",
                 keys_text(r->live).text);
@@ -283,73 +258,170 @@ static void show_plan(const struct restore *r)
 
 /* ---- the work */
 
+struct work_path {
+    char text[STORE_PATH_BYTES];
+};
+static struct work_path folder_of(const struct restore *r, size_t number)
+{
+    struct work_path p;
+    snprintf(p.text, sizeof p.text, "%s/%zu", r->work.root, number);
+    return p;
+}
+
 /* A data directory does not say how far back it reaches; moon finds that out. */
+static enum cli_exit download_directory(struct restore *r, size_t i)
+{
+    const struct backup *b = i == 0 ? r->backup : newest_of(&r->repositories[i]);
+    struct work_path folder = folder_of(r, i);
+    char from[32];
+    enum cli_exit code = stage_part(&r->repositories[i], b, 0, &r->work, store_path("%zu", i).text);
+    if (code != CLI_OK) return code;
+    if (moon_ask((const char *const[]){"--log-repair", "no", "--check-log", folder.text, NULL},
+                 from, sizeof from) == CLI_UNHEALTHY)
+        return cli_fail(CLI_UNHEALTHY, "`moonctl backup verify` names the place.",
+                        "restore: %s is damaged", r->urls[i]);
+    if (r->at_us != 0 &&
+        (moon_ask((const char *const[]){"--copy-log", folder.text, "", "0", "", "", NULL}, from,
+                  sizeof from) != CLI_OK ||
+         strtoll(from, NULL, 10) > r->at_us))
+        return cli_fail(CLI_REFUSED, NULL, "restore: %s does not reach back to that moment",
+                        r->urls[i]);
+    buf_add(&r->parts,
+            &(struct staged){
+                .folder = i, .until_us = r->at_us, .bytes = b->bytes, .slots = slot_set_all()},
+            sizeof(struct staged));
+    return CLI_OK;
+}
+
+/* The ends of an archive's parts may not fit together, if slots have moved to a group that it lacks. */
+static enum cli_exit assign_slots(struct restore *r, struct buf *claimants)
+{
+    int32_t missing = claims_resolve(claimants, r->at_us != 0 ? r->at_us : AT_THE_END);
+    if (missing >= 0 && r->at_us == AT_THE_END)
+        missing = claims_resolve(claimants, r->at_us = r->backup->archived_us);
+    if (missing < 0 || r->at_us == 0) return CLI_OK;
+    return cli_fail(CLI_REFUSED, NEXT_LIST, "restore: no backup reaches %s for slot %d",
+                    time_text_of(r->at_us).text, missing);
+}
+
+static enum cli_exit download_part(struct restore *r, const struct backup *b, size_t index,
+                                   const struct claimant *c, size_t folder)
+{
+    struct staged s = {.folder = folder, .slots = c->slots};
+    if (r->at_us != 0)
+        s.until_us = r->at_us == AT_THE_END ? c->part->until_us : part_stamp_of(c->part, r->at_us);
+    EACH_IN (const struct segment, segment, &c->part->segments) {
+        s.bytes += segment->bytes;
+    }
+    buf_add(&r->parts, &s, sizeof s);
+    if (r->load.prefix.len == 0) r->load.expected += c->part->keys;
+    return stage_part(r->repositories, b, index, &r->work, store_path("%zu", folder).text);
+}
+
 static enum cli_exit download(struct restore *r)
 {
-    if (r->backup->kind == BACKUP_WHOLE)
-        return stage_download(r->repositories, r->backup, r->at_us, &r->work, -1);
+    struct buf claimants = {.tag = MEM_CONN};
     enum cli_exit code = CLI_OK;
-    for (size_t i = 0; i < r->count && code == CLI_OK; i++) {
-        struct store to;
-        char folder[STORE_PATH_BYTES], from[32];
-        snprintf(folder, sizeof folder, "%s/%zu", r->work.root, i);
-        code = store_open(&to, folder);
-        to.is_temporary = true;
-        if (code == CLI_OK)
-            code = stage_download(&r->repositories[i],
-                                  i == 0 ? r->backup : newest_of(&r->repositories[i]), 0, &to, 0);
-        if (code == CLI_OK &&
-            moon_ask((const char *const[]){"--log-repair", "no", "--check-log", folder, NULL}, from,
-                     sizeof from) == CLI_UNHEALTHY)
-            code = cli_fail(CLI_UNHEALTHY, "`moonctl backup verify` names the place.",
-                            "restore: %s is damaged", r->urls[i]);
-        if (code != CLI_OK || r->at_us == 0) continue;
-        code = moon_ask((const char *const[]){"--copy-log", folder, "", "0", "", "", NULL}, from,
-                        sizeof from);
-        if (code != CLI_OK || strtoll(from, NULL, 10) > r->at_us)
-            code = cli_fail(CLI_REFUSED, NULL, "restore: %s does not reach back to that moment",
-                            r->urls[i]);
+    size_t folder = 0;
+    for (size_t i = 0; r->backup->kind != BACKUP_WHOLE && i < r->count && code == CLI_OK; i++)
+        code = download_directory(r, i);
+    if (r->backup->kind != BACKUP_WHOLE) return code;
+    code = stage_archive(r->repositories, *(struct backup **)(void *)r->choice.all.data, r->at_us,
+                         &r->work, 0);
+    EACH_IN (const struct store_name, piece,
+             &(*(struct backup **)(void *)r->choice.all.data)->pieces) {
+        r->archive_bytes += piece->bytes;
+    }
+    EACH_IN (struct backup *const, b, &r->choice.all) {
+        claims_add(&claimants, &(*b)->manifest);
+    }
+    if (code == CLI_OK) code = assign_slots(r, &claimants);
+    const struct claimant *all = (const void *)claimants.data;
+    EACH_IN (struct backup *const, b, &r->choice.all) {
+        for (size_t i = 0; i < COUNT_IN(struct part, &(*b)->manifest.parts) && code == CLI_OK;
+             i++, folder++) {
+            bool is_last_chance =
+                r->parts.len == 0 &&
+                folder + 1 == COUNT_IN(struct claimant, &claimants); /* for the definitions */
+            if (slot_set_count(&all[folder].slots) > 0 || is_last_chance)
+                code = download_part(r, *b, i, &all[folder], folder);
+        }
+    }
+    buf_free(&claimants);
+    return code;
+}
+
+/* Returns how many parts from `first` on are replayed side by side: one for each CPU, as far as memory is sure to last. */
+static size_t batch_size(const struct restore *r, size_t first)
+{
+    const struct staged *parts = (const struct staged *)(const void *)r->parts.data + first;
+    size_t left = COUNT_IN(struct staged, &r->parts) - first, count = 1;
+    cpu_set_t cpus;
+    uint64_t room = r->jobs != 0 ? UINT64_MAX : stage_free_bytes() / MEMORY_PER_WAL_BYTE,
+             bytes = parts[0].bytes + r->archive_bytes;
+    uint32_t jobs = r->jobs != 0 ? r->jobs : cpu_usable(&cpus);
+    while (count < left && count < jobs && count < JOBS_MAX && (bytes += parts[count].bytes) < room)
+        count++;
+    return count;
+}
+
+static enum cli_exit prepare_target(struct restore *r, struct scratch *scratches, size_t count)
+{
+    enum cli_exit code = r->has_begun ? CLI_OK : begin(r, &scratches[0].peer);
+    if (code == CLI_OK && r->drops_definitions) load_drop_definitions(r->load.sink);
+    r->drops_definitions &= code != CLI_OK || !sink_is_ok(r->load.sink);
+    for (size_t i = 0; i < count && code == CLI_OK; i++)
+        clear_target(r, &scratches[i].peer);
+    return code;
+}
+
+/* A failure of the target is left in the sink. */
+static enum cli_exit load_batch(struct restore *r, size_t first, size_t count)
+{
+    static struct scratch scratches[JOBS_MAX]; /* too much for a stack */
+    static struct load_part parts[JOBS_MAX];
+    const struct staged *staged = (const struct staged *)(const void *)r->parts.data + first;
+    bool is_scanned = r->replaces && r->prefix != NULL; /* by clear_target() */
+    enum cli_exit code = CLI_OK;
+    size_t started = 0;
+    for (; started < count && code == CLI_OK; started++) {
+        code = scratch_start(&scratches[started], folder_of(r, staged[started].folder).text,
+                             staged[started].until_us, is_scanned);
+        parts[started] = (struct load_part){.scratch = &scratches[started].peer,
+                                            .slots = &staged[started].slots};
+    }
+    for (size_t i = 0; i < count && code == CLI_OK; i++)
+        code = scratch_await(&scratches[i], restore_target_renew, &r->target);
+    if (code == CLI_OK) code = prepare_target(r, scratches, count);
+    if (code == CLI_OK && sink_is_ok(r->load.sink)) load_parts(&r->load, parts, count);
+    cli_progress_end();
+    for (size_t i = 0; i < started; i++) {
+        if (code == CLI_OK && sink_is_ok(r->load.sink)) code = peer_check(&scratches[i].peer);
+        scratch_stop(&scratches[i]);
     }
     return code;
 }
 
-static enum cli_exit load_one(struct restore *r, size_t part, const struct slot_set *slots)
+static bool goes_on(struct restore *r)
 {
-    char folder[STORE_PATH_BYTES];
-    struct scratch scratch;
-    snprintf(folder, sizeof folder, "%s/%zu", r->work.root, part);
-    bool is_scanned = r->replaces && r->prefix != NULL; /* by clear_target() */
-    enum cli_exit code = scratch_start(&scratch, folder, r->at_us, is_scanned);
-    if (code == CLI_OK && r->has_begun) clear_target(r, &scratch.peer);
-    if (code == CLI_OK && !r->has_begun) code = begin(r, &scratch.peer);
-    if (code == CLI_OK) load_part(&r->load, &scratch.peer, slots);
-    cli_progress_end();
-    if (code == CLI_OK)
-        code = peer_check(sink_is_ok(r->load.sink) ? &scratch.peer : &r->load.sink->entry);
-    scratch_stop(&scratch);
-    (void)store_remove_all(&r->work, store_path("%zu", part).text, NULL, NULL);
-    return code;
+    if (!restore_target_reopen(&r->target)) return false;
+    r->load.sink = r->target.sink;
+    r->load.repeats = true;
+    return true;
 }
 
-static enum cli_exit load_all(struct restore *r)
+static enum cli_exit load_keys(struct restore *r)
 {
-    size_t count = parts_of(r);
-    struct slot_set *sets = mem_alloc(MEM_CONN, count * sizeof *sets), shared;
-    enum cli_exit code = CLI_OK;
-    for (size_t i = 0; i < count; i++)
-        sets[i] = slot_set_all();
-    int32_t missing = r->backup->kind == BACKUP_WHOLE
-                          ? claims_resolve(&r->backup->manifest,
-                                           r->at_us != 0 ? r->at_us : INT64_MAX, sets, &shared)
-                          : -1;
-    if (missing >= 0 && r->at_us != 0)
-        code = cli_fail(CLI_REFUSED, "Choose a moment a little earlier or later.",
-                        "restore: at that moment no part of the backup had slot %d", missing);
-    for (size_t i = 0; i < count && code == CLI_OK; i++)
-        if (slot_set_count(&sets[i]) > 0 || (i + 1 == count && !r->has_begun))
-            code = load_one(r, i, &sets[i]);
-    mem_free(MEM_CONN, sets, count * sizeof *sets);
-    return code;
+    for (size_t first = 0; first < COUNT_IN(struct staged, &r->parts);) {
+        size_t count = batch_size(r, first);
+        enum cli_exit code = load_batch(r, first, count);
+        if (code != CLI_OK) return code;
+        if (sink_is_ok(r->load.sink))
+            first += count;
+        else if (!goes_on(r))
+            return peer_check(&r->load.sink->entry);
+    }
+    return CLI_OK;
 }
 
 static enum cli_exit unseal(struct restore *r)
@@ -362,44 +434,75 @@ static enum cli_exit unseal(struct restore *r)
                     "restore: the backup is encrypted with another key");
 }
 
-static enum cli_exit finish(struct restore *r)
+struct outcome {
+    uint64_t restored, found, may_lack;
+    uint32_t users, settings;
+};
+
+/* A failure of the target is left in the sink. */
+static void load_rest(struct restore *r, struct outcome *o)
 {
     const struct manifest *m = &r->backup->manifest;
     struct load *l = &r->load;
-    uint32_t users = 0, settings = 0;
-    r->has_begun = !r->replaces || r->live == 0;
-    if (!r->has_begun)
-        return cli_fail(CLI_NOT_FOUND, NULL,
-                        "restore: at that moment the backup has no key with that prefix");
+    bool makes_rules = !l->kept_history && !r->merges;
+    if (makes_rules) r->target.mark |= MARK_HAS_RULES;
+    if (makes_rules) restore_target_mark(&r->target);
     load_finish(l);
-    uint64_t restored = l->sent - l->sink->kept, found = count_target(r),
-             may_lack = load_count_volatile(l);
-    /* A piece of the archive may have brought newer users. */
-    if (unseal(r) != CLI_OK) return CLI_REFUSED;
+    l->owns_rules = makes_rules;
+    if (l->repeats && (!r->merges || l->sink->kept > l->sent))
+        l->sink->kept = r->merges ? l->sent : 0; /* It has met its own keys. */
+    o->restored = l->sent - l->sink->kept;
+    o->found = count_target(r);
+    o->may_lack = load_count_volatile(l);
     if (!r->data_only && r->prefix == NULL)
-        users = load_users(l->sink, buf_bytes(&m->users),
-                           r->workspace != NULL ? r->workspace_id : NULL);
+        o->users += load_users(l->sink, buf_bytes(&m->users),
+                               r->workspace != NULL ? r->workspace_id : NULL);
     if (!r->data_only && !r->merges && l->prefix.len == 0)
-        settings = load_settings(l->sink, buf_bytes(&m->settings));
-    if (!sink_is_ok(l->sink)) return peer_check(&l->sink->entry);
+        o->settings = load_settings(l->sink, buf_bytes(&m->settings));
+}
+
+/* A failover in mode async, or a restart, may lose keys that were acknowledged. Then all are sent again. */
+static enum cli_exit load_all(struct restore *r, struct outcome *o)
+{
+    for (;;) {
+        uint32_t reopened = r->target.reopened;
+        enum cli_exit code = load_keys(r);
+        if (code != CLI_OK) return code;
+        r->has_begun = !r->replaces || r->live == 0;
+        if (!r->has_begun)
+            return cli_fail(CLI_NOT_FOUND, NULL,
+                            "restore: at that moment the backup has no key with that prefix");
+        bool may_lack =
+            reopened != r->target.reopened &&
+            (r->merges || count_target(r) + load_count_volatile(&r->load) < r->load.sent);
+        if (!may_lack) load_rest(r, o);
+        if (!may_lack && sink_is_ok(r->load.sink)) return CLI_OK;
+        if (!sink_is_ok(r->load.sink) && !goes_on(r)) return peer_check(&r->load.sink->entry);
+        r->load.sink->kept = 0;
+        load_start_over(&r->load);
+    }
+}
+
+static enum cli_exit report(const struct load *l, const struct outcome *o)
+{
     if (l->kept_history)
         fprintf(
             stderr,
             "the target has retention rules for these keys, so it keeps its own history of them\n");
     output_begin("restore");
     output_fact("keys_in_backup", AS_NUMBER(l->sent));
-    output_fact("keys_restored", AS_NUMBER(restored));
+    output_fact("keys_restored", AS_NUMBER(o->restored));
     output_fact("keys_kept", AS_NUMBER(l->sink->kept));
-    output_fact("keys_in_target", AS_NUMBER(found));
+    output_fact("keys_in_target", AS_NUMBER(o->found));
     output_fact("history_entries", AS_NUMBER(l->entries));
     output_fact("definitions", AS_NUMBER(l->definitions));
-    output_fact("users", AS_NUMBER(users));
-    output_fact("settings", AS_NUMBER(settings));
+    output_fact("users", AS_NUMBER(o->users));
+    output_fact("settings", AS_NUMBER(o->settings));
     output_end();
-    if (found + may_lack >= restored) return CLI_OK;
+    if (o->found + o->may_lack >= o->restored) return CLI_OK;
     return cli_fail(CLI_UNHEALTHY, "Does it evict keys (maxmemory), or has it had a failover?",
                     "restore: the target lacks at least %llu of the restored keys",
-                    (unsigned long long)(restored - found - may_lack));
+                    (unsigned long long)(o->restored - o->found - o->may_lack));
 }
 
 static void tell_state_of_target(const struct restore *r)
@@ -407,35 +510,40 @@ static void tell_state_of_target(const struct restore *r)
     if (!r->has_begun)
         fputs("The target is unchanged.\n", stderr);
     else /* After a merge, --replace would delete the keys that the merge was to keep. */
-        fprintf(stderr, "The target may hold a part of the data now. Run it again with %s.\n",
-                r->merges ? "--merge" : "--replace");
+        fprintf(stderr, "The target may hold a part of the data now. Run it again%s.\n",
+                r->merges ? " with --merge" : ", and it goes on");
 }
 
 static enum cli_exit work(struct restore *r)
 {
-    char folder[sizeof r->work.root], spool[sizeof folder + 16];
-    const char *parent = r->work_dir != NULL ? r->work_dir : getenv("TMPDIR");
-    snprintf(folder, sizeof folder, "%s/moon-restore-XXXXXX",
-             parent != NULL && parent[0] != 0 ? parent : "/tmp");
-    if (mkdtemp(folder) == NULL)
-        return cli_fail(CLI_FAILED, "--work-dir chooses another place.",
-                        "restore: cannot create %s: %s", folder, strerror(errno));
-    snprintf(spool, sizeof spool, "%s/history", folder);
+    char spool[sizeof r->work.root + 16];
+    struct outcome outcome = {.users = 0};
+    enum cli_exit code = stage_open(&r->work, r->work_dir, "restore");
+    if (code != CLI_OK) return code;
+    snprintf(spool, sizeof spool, "%s/history", r->work.root);
     cli_catch_stop();
-    enum cli_exit code = store_open(&r->work, folder);
-    r->work.is_temporary = true;
     r->load.spool = fopen(spool, "w+e");
     if (r->load.spool == NULL)
         code = cli_fail(CLI_FAILED, NULL, "restore: cannot create %s: %s", spool, strerror(errno));
     if (code == CLI_OK) code = download(r);
-    if (r->backup->kind == BACKUP_WHOLE && r->load.prefix.len == 0)
-        r->load.expected = manifest_keys(&r->backup->manifest);
-    if (code == CLI_OK) code = load_all(r);
-    if (code == CLI_OK) code = finish(r);
+    if (code == CLI_OK) code = unseal(r); /* A piece of the archive may have brought newer users. */
+    if (code == CLI_OK) code = load_all(r, &outcome);
+    if (code == CLI_OK) code = report(&r->load, &outcome);
+    if (r->target.marked_s != 0 && (code == CLI_OK || !r->has_begun))
+        restore_target_unmark(&r->target);
     if (code != CLI_OK) tell_state_of_target(r);
     if (r->load.spool != NULL) (void)fclose(r->load.spool);
     (void)store_remove_all(&r->work, "", NULL, NULL);
     return code;
+}
+
+static uint64_t mark_of(const struct restore *r)
+{
+    return xxh3(bytes_of(store_path("%s %lld %zu %zu %s/%s", r->backup->name, (long long)r->at_us,
+                                    r->at_us == AT_THE_END ? r->backup->pieces.len : 0, r->count,
+                                    r->workspace != NULL ? r->workspace : "",
+                                    r->prefix != NULL ? r->prefix : "")
+                             .text));
 }
 
 static enum cli_exit run(struct restore *r)
@@ -443,7 +551,14 @@ static enum cli_exit run(struct restore *r)
     enum cli_exit code = open_all(r);
     if (code == CLI_OK) code = target_resolve(&r->node.target);
     if (code != CLI_OK) return code;
-    r->load = (struct load){.sink = sink_open(&r->node),
+    r->resumes = restore_target_open(&r->target, &r->node, mark_of(r));
+    r->drops_definitions = r->replaces && r->prefix == NULL && r->workspace == NULL;
+    r->load = (struct load){.sink = r->target.sink,
+                            .replaces = r->replaces,
+                            .repeats = r->resumes,
+                            .owns_rules = (r->target.mark & MARK_HAS_RULES) != 0,
+                            .tick = restore_target_renew,
+                            .tick_ctx = &r->target,
                             .prefix = bytes_of(r->prefix != NULL ? r->prefix : ""),
                             .of_workspace = r->workspace != NULL,
                             .merges = r->merges};
@@ -487,16 +602,18 @@ enum cli_exit cli_restore(int argc, char **argv)
 {
     static struct restore r; /* too much for a stack */
     r.node = PEER("restore");
+    r.parts.tag = MEM_CONN;
     // clang-format off
     const struct args_option options[] = {
         {.name = "at", .kind = ARGS_TEXT, .target = &r.at, .value = "TIME", .help = "the moment, such as 2026-12-24T21:45:10Z"},
         {.name = "prefix", .kind = ARGS_TEXT, .target = &r.prefix, .help = "only keys that begin so"},
         {.name = "workspace", .kind = ARGS_TEXT, .target = &r.workspace, .value = "ID", .help = "only this workspace, by id or name"},
-        {.name = "replace", .kind = ARGS_FLAG, .target = &r.replaces, .help = "first delete the target's keys, or those of the prefix"},
+        {.name = "replace", .kind = ARGS_FLAG, .target = &r.replaces, .help = "first delete the target's keys, indexes and functions, or the keys of the prefix"},
         {.name = "merge", .kind = ARGS_FLAG, .target = &r.merges, .help = "keep them, and add the keys that are missing"},
         {.name = "no-users", .kind = ARGS_FLAG, .target = &r.data_only, .help = "restore no users and no settings"},
         {.name = "key-file", .kind = ARGS_TEXT, .target = &moon_key_file, .value = "FILE", .help = "keys of an encrypted backup (those of the target)"},
         {.name = "work-dir", .kind = ARGS_TEXT, .target = &r.work_dir, .value = "DIR", .help = "where the backup is unpacked (TMPDIR)"},
+        {.name = "jobs", .kind = ARGS_U32, .target = &r.jobs, .min = 1, .max = JOBS_MAX, .help = "groups that are restored side by side (by CPUs and free memory)"},
         CONSENT_OPTIONS(&r), S3_OPTIONS, PEER_OPTIONS(&r.node), OUTPUT_OPTIONS,
     };
     // clang-format on
@@ -514,6 +631,8 @@ enum cli_exit cli_restore(int argc, char **argv)
     for (size_t i = 0; i < r.count; i++)
         repository_close(&r.repositories[i]);
     load_free(&r.load);
-    sink_close(r.load.sink);
+    restore_target_close(&r.target);
+    buf_free(&r.choice.all);
+    buf_free(&r.parts);
     return code;
 }

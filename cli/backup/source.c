@@ -5,7 +5,7 @@
 #include "cli/copy/sink.h"
 #include "shard/base/num.h"
 
-void sources_open(struct sources *list, struct peer *node, uint64_t token)
+void sources_open(struct sources *list, struct peer *node, uint64_t token, int64_t known_epoch_us)
 {
     *list = (struct sources){
         .node = node, .members = members_read(node, false), .token = token, .begun_s = cli_now_s()};
@@ -23,15 +23,45 @@ void sources_open(struct sources *list, struct peer *node, uint64_t token)
         list->all[list->count - 1] = list->all[0];
         list->all[0].member = m;
     }
+    clocks_survey(&list->clocks, &list->members, known_epoch_us);
 }
 
-uint32_t sources_drop_lost(struct sources *list)
+/* Returns a source without a member if no replica has a whole copy. */
+static struct source fullest_replica(struct sources *list, const struct member *primary)
+{
+    struct source best = {.member = NULL};
+    double most = -1;
+    EACH_MEMBER (m, &list->members) {
+        if (strcmp(m->primary_id, primary->id) != 0 || primary->slots == 0) continue;
+        struct peer *p = member_peer(m);
+        bool asks_anyway = PEER_TRY(p, "BACKUP.STATE", "0")->type != RESP_MAP;
+        if (asks_anyway && PEER_TRY(p, "BACKUP.STATE", "0", "ANYWAY")->type != RESP_MAP) continue;
+        double offset =
+            fields_number(PEER_TRY(p, "INFO", "replication")->text, "slave_repl_offset");
+        if (offset > most)
+            best = (struct source){.member = m, .stands_in = true, .asks_anyway = asks_anyway};
+        if (offset > most) most = offset;
+    }
+    return best;
+}
+
+uint32_t sources_replace_lost(struct sources *list)
 {
     size_t kept = 0;
     uint32_t slots = 0;
-    for (size_t i = 0; i < list->count; i++)
+    for (size_t i = 0; i < list->count && list->node->failure == CLI_OK; i++) {
+        const struct member *m = list->all[i].member;
+        struct source other =
+            m->peer->failure != CLI_OK ? fullest_replica(list, m) : (struct source){.member = NULL};
+        if (other.member != NULL) {
+            fprintf(stderr,
+                    "%u slots are read from the replica %s, which may lack the newest writes: %s\n",
+                    m->slots, other.member->address, m->peer->why);
+            list->all[i] = other;
+        }
         kept += list->all[i].member->peer->failure == CLI_OK;
-    if (kept == 0 || list->node->failure != CLI_OK) return 0;
+    }
+    if (kept == 0) return 0;
     kept = 0;
     for (size_t i = 0; i < list->count; i++) {
         const struct member *m = list->all[i].member;
@@ -47,6 +77,7 @@ uint32_t sources_drop_lost(struct sources *list)
 
 void sources_close(struct sources *list)
 {
+    clocks_free(&list->clocks);
     mem_free(MEM_CONN, list->all, list->members.count * sizeof *list->all);
     members_free(&list->members);
     sealed_forget(&list->users);
@@ -66,6 +97,8 @@ enum cli_exit sources_check(const struct sources *list)
     const struct peer *p = sources_failed(list);
     if (p == NULL) return CLI_OK;
     cli_progress_end();
+    if (strncmp(p->why, "LOGGONE a checkpoint", 20) == 0)
+        return cli_fail(CLI_NOT_FOUND, NULL, "%s: %s: %s", p->verb, p->address, p->why);
     if (strstr(p->why, "keeps no log") != NULL)
         return cli_fail(CLI_REFUSED, "`moonctl export rdb` writes its keys to a file.",
                         "%s: %s: %s", p->verb, p->address, p->why);
@@ -111,10 +144,34 @@ static void replace(struct buf *b, struct bytes text)
     buf_add_bytes(b, text);
 }
 
-void source_ask(struct source *s, int64_t since_us, struct part *part)
+/* Restates the node's lines by the agreed time. A node of 0.1.0 has none. */
+static void take_clock(const struct sources *list, struct source *s, const struct resp_value *state,
+                       int64_t asked_us, struct part *part)
+{
+    struct bytes lines = fields_get(state, "clock")->text;
+    if (lines.len == 0) lines = BYTES_LIT("0 0\n");
+    replace(&part->clock, lines);
+    int64_t skew_us = clocks_skew_us(&list->clocks, s->member, asked_us,
+                                     part_time_of(part, part->until_us)),
+            ahead_us;
+    s->step_us = skew_us == 0 ? fields_get(state, "step")->integer : 0;
+    s->step_by_us = fields_get(state, "step-by")->integer;
+    for (part->clock.len = 0; lines.len > 0;) {
+        struct bytes line = fields_cut(&lines, '\n'), stamp = fields_cut(&line, ' ');
+        if (num_parse_i64(line, &ahead_us))
+            buf_addf(&part->clock, "%.*s %lld\n", BYTES_ARG(stamp),
+                     (long long)(ahead_us + skew_us));
+    }
+}
+
+void source_ask(const struct sources *list, struct source *s, int64_t since_us, struct part *part)
 {
     struct peer *p = s->member->peer;
-    PEER_SEND(p, BYTES_LIT("BACKUP.STATE"), NUMBER(since_us));
+    int64_t asked_us = clocks_now_us(&list->clocks);
+    link_add(
+        &p->link,
+        (const struct bytes[]){BYTES_LIT("BACKUP.STATE"), NUMBER(since_us), BYTES_LIT("ANYWAY")},
+        s->asks_anyway ? 3 : 2);
     const struct resp_value *state = peer_expect(p, peer_read(p)),
                             *ends = fields_get(state, "ends");
     s->logs = ends->count <= SHARDS_MAX ? ends->count : 0;
@@ -122,6 +179,11 @@ void source_ask(struct source *s, int64_t since_us, struct part *part)
         s->ends[l] = (uint64_t)ends->items[l].integer;
     s->copied_us = fields_get(state, "copied")->integer;
     s->paused = fields_get(state, "paused")->integer != 0;
+    s->woke_us = fields_get(state, "woke")->integer;
+    s->led_us = fields_get(state, "led")->type == RESP_INTEGER ? fields_get(state, "led")->integer
+                                                               : INT64_MAX;
+    s->backups = fields_get(state, "backups")->integer;
+    s->origin = fields_get(state, "origin")->text;
     s->history = fields_get(state, "history")->text;
     snprintf(part->node, sizeof part->node, "%s", s->member->id);
     snprintf(part->address, sizeof part->address, "%s", s->member->address);
@@ -131,6 +193,7 @@ void source_ask(struct source *s, int64_t since_us, struct part *part)
     part->until_us = fields_get(state, "until")->integer;
     replace(&part->log, fields_get(state, "manifest")->text);
     replace(&part->slots, fields_get(state, "slots")->text);
+    take_clock(list, s, state, asked_us, part);
 }
 
 bool source_ranges(struct source *s, const struct part *part, struct buf *ranges_out)
@@ -199,14 +262,65 @@ bool source_has(struct source *s, const struct segment *segment)
            crc == segment->frames.chain;
 }
 
+/* Each member gets the times as its own clock would show them. */
 void sources_note(struct sources *list, int64_t backup_us, int64_t archived_us)
 {
     EACH_MEMBER (m, &list->members) {
         if (m->failed) continue;
         struct peer *p = member_peer(m);
-        PEER_SEND(p, BYTES_LIT("BACKUP.NOTE"), NUMBER(backup_us), NUMBER(archived_us));
+        int64_t skew_us = clocks_known_skew_us(&list->clocks, m);
+        PEER_SEND(p, BYTES_LIT("BACKUP.NOTE"), NUMBER(backup_us + skew_us),
+                  NUMBER(archived_us != 0 ? archived_us + skew_us : 0));
         (void)peer_read(p);
     }
+}
+
+void sources_note_event(struct sources *list, const char *word)
+{
+    EACH_MEMBER (m, &list->members) {
+        if (!m->failed) (void)PEER_TRY(member_peer(m), "BACKUP.NOTE", "0", "0", word);
+    }
+}
+
+struct seed {
+    char host[256];
+    uint32_t port;
+};
+
+void seeds_remember(struct buf *seeds, const struct members *members)
+{
+    if (!members->cluster || members->count == 0) return;
+    seeds->len = 0;
+    EACH_MEMBER (m, members) {
+        struct seed s = {.port = m->own.target.port};
+        snprintf(s.host, sizeof s.host, "%s", m->own.target.host);
+        buf_add(seeds, &s, sizeof s);
+    }
+}
+
+static bool knows_its_cluster(struct peer *p)
+{
+    return !bytes_is(fields_text(PEER_TRY(p, "CLUSTER", "INFO")->text, "cluster_known_nodes"),
+                     "1") &&
+           p->failure == CLI_OK;
+}
+
+/* The address that was given comes first: it may be a name that follows the cluster. It may also be a node that has left. */
+bool seeds_connect(const struct buf *seeds, struct peer *p, const struct target *given)
+{
+    static struct seed chosen;
+    bool has_others = COUNT_IN(struct seed, seeds) > 1;
+    p->target = *given;
+    if (peer_connect(p) && (!has_others || knows_its_cluster(p))) return true;
+    EACH_IN (const struct seed, s, seeds) {
+        chosen = *s;
+        p->target.host = chosen.host;
+        p->target.port = chosen.port;
+        p->target.socket = NULL;
+        if (peer_connect(p) && (!has_others || knows_its_cluster(p))) return true;
+    }
+    p->target = *given;
+    return peer_connect(p);
 }
 
 void sources_read_definitions(struct sources *list, struct manifest *m)

@@ -4,11 +4,13 @@
 #include <fcntl.h>
 #include <signal.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #include "cli/moon.h"
 #include "shard/base/cpu.h"
+#include "shard/base/num.h"
 
 #define PENDING_BYTES (8u << 20)
 
@@ -20,15 +22,16 @@ struct pending { /* archived frames of one log that are not in a segment yet */
 };
 struct download {
     struct store *from, *to, *failed;
-    struct backup *backup;
-    int32_t only;
+    const struct backup *backup;
+    size_t first;       /* for the archive */
+    const char *folder; /* for one part */
     struct buf file, segment, pending;
     uint64_t bytes;
 };
 
 static struct store_path staged_folder(const struct download *d, size_t part)
 {
-    return d->only >= 0 ? store_path("%s", "") : store_path("%zu", part);
+    return d->folder != NULL ? store_path("%s", d->folder) : store_path("%zu", d->first + part);
 }
 
 static enum cli_exit put(struct download *d, size_t part, const char *name, const struct buf *data)
@@ -84,6 +87,30 @@ static struct pending *pending_of(struct download *d, size_t part, const struct 
     return (struct pending *)(void *)(d->pending.data + d->pending.len) - 1;
 }
 
+/* What a piece says about the clock holds only behind what is known already. */
+static void add_clock(struct part *whole, const struct part *added)
+{
+    if (whole->clock.len == 0) buf_addf(&whole->clock, "0 0\n");
+    for (struct bytes rest = buf_bytes(&added->clock);
+         rest.len > 0 && added->until_us > whole->until_us;) {
+        struct bytes line = fields_cut(&rest, '\n');
+        int64_t us;
+        if (!num_parse_i64(fields_cut(&line, ' '), &us)) continue;
+        if (us <= whole->until_us) us = whole->until_us + 1;
+        if (part_time_of(whole, us) != part_time_of(added, us))
+            buf_addf(&whole->clock, "%lld %.*s\n", (long long)us, BYTES_ARG(line));
+    }
+}
+
+static int64_t latest_of(const struct manifest *piece)
+{
+    int64_t us = piece->until_us;
+    EACH_IN (const struct part, p, &piece->parts) {
+        if (part_time_of(p, p->until_us) > us) us = part_time_of(p, p->until_us);
+    }
+    return us;
+}
+
 /* Pieces overlap if two archivers have run at once. */
 static enum cli_exit add_piece(struct download *d, struct manifest *piece, struct bytes frames)
 {
@@ -96,12 +123,14 @@ static enum cli_exit add_piece(struct download *d, struct manifest *piece, struc
         if (memmem(whole->slots.data, whole->slots.len, added->slots.data, added->slots.len) ==
             NULL)
             buf_add_bytes(&whole->slots, buf_bytes(&added->slots));
+        add_clock(whole, added);
         whole->keys = added->keys;
+        if (added->until_us > whole->until_us) whole->until_us = added->until_us;
         EACH_IN (const struct segment, s, &added->segments) {
             struct pending *p = pending_of(d, i, s);
             if (s->from > p->end)
                 return backup_damaged(d->from, d->backup->name, "its archive has a gap");
-            if (s->frames.end > p->end && (d->only < 0 || (size_t)d->only == i))
+            if (s->frames.end > p->end)
                 buf_add(&p->frames, frames.data + (p->end - s->from), s->frames.end - p->end);
             if (s->frames.end > p->end) p->end = s->frames.end;
             if (code == CLI_OK && p->frames.len >= PENDING_BYTES) code = write_pending(d, p);
@@ -111,7 +140,7 @@ static enum cli_exit add_piece(struct download *d, struct manifest *piece, struc
     return code;
 }
 
-static enum cli_exit add_archive(struct download *d, int64_t at_us)
+static enum cli_exit add_archive(struct download *d, struct manifest *whole, int64_t at_us)
 {
     struct manifest piece;
     struct bytes frames;
@@ -123,8 +152,7 @@ static enum cli_exit add_archive(struct download *d, int64_t at_us)
          i++) {
         code = backup_get_piece(d->from, d->backup, i, &d->file, &piece, &frames);
         if (code == CLI_OK) code = add_piece(d, &piece, frames);
-        if (code == CLI_OK && piece.until_us <= at_us)
-            manifest_take_definitions(&d->backup->manifest, &piece);
+        if (code == CLI_OK && latest_of(&piece) <= at_us) manifest_take_definitions(whole, &piece);
         reached_us = piece.until_us;
         cli_progress("%zu pieces of the archive read", i + 1);
     }
@@ -138,22 +166,19 @@ static enum cli_exit add_archive(struct download *d, int64_t at_us)
 
 /* ---- the parts. MANIFEST comes last, so that an unfinished directory is none. */
 
-static enum cli_exit download_whole(struct download *d, int64_t at_us)
+static enum cli_exit download_part(struct download *d, size_t index)
 {
-    const struct manifest *m = &d->backup->manifest;
+    const struct part *part = manifest_part(&d->backup->manifest, index);
     enum cli_exit code = CLI_OK;
-    for (size_t i = 0; i < COUNT_IN(struct part, &m->parts); i++)
-        EACH_IN (const struct segment, s, &manifest_part(m, i)->segments) {
-            if (code != CLI_OK || (d->only >= 0 && (size_t)d->only != i)) break;
-            code = backup_get_segment(d->from, part_folder(d->backup->name, i).text, s, &d->file);
-            if (code == CLI_OK) code = put_segment(d, i, s, &d->file);
-        }
-    if (code == CLI_OK) code = add_archive(d, at_us);
-    if (code == CLI_OK && d->only >= 0) code = put(d, 0, "RESTORED", &(struct buf){.len = 0});
-    for (size_t i = 0; i < COUNT_IN(struct part, &m->parts) && code == CLI_OK; i++)
-        if (d->only < 0 || (size_t)d->only == i)
-            code = put(d, i, "MANIFEST", &manifest_part(m, i)->log);
-    return code;
+    EACH_IN (const struct segment, s, &part->segments) {
+        if (code == CLI_OK)
+            code =
+                backup_get_segment(d->from, part_folder(d->backup->name, index).text, s, &d->file);
+        if (code == CLI_OK) code = put_segment(d, index, s, &d->file);
+    }
+    if (code == CLI_OK && !d->to->is_temporary)
+        code = put(d, index, "RESTORED", &(struct buf){.len = 0});
+    return code == CLI_OK ? put(d, index, "MANIFEST", &part->log) : code;
 }
 
 static enum cli_exit download_directory(struct download *d)
@@ -173,24 +198,76 @@ static enum cli_exit download_directory(struct download *d)
     return code;
 }
 
-enum cli_exit stage_download(struct repository *r, struct backup *b, int64_t at_us,
-                             struct store *to, int32_t only)
+static struct download begin_download(struct repository *r, const struct backup *b,
+                                      struct store *to)
 {
-    struct download d = {.from = &r->store,
-                         .to = to,
-                         .failed = &r->store,
-                         .backup = b,
-                         .only = only,
-                         .file.tag = MEM_CONN,
-                         .segment.tag = MEM_CONN,
-                         .pending.tag = MEM_CONN};
-    enum cli_exit code =
-        b->kind == BACKUP_WHOLE ? download_whole(&d, at_us) : download_directory(&d);
+    return (struct download){.from = &r->store,
+                             .to = to,
+                             .failed = &r->store,
+                             .backup = b,
+                             .file.tag = MEM_CONN,
+                             .segment.tag = MEM_CONN,
+                             .pending.tag = MEM_CONN};
+}
+
+static enum cli_exit end_download(struct download *d, enum cli_exit code, const char *verb)
+{
     cli_progress_end();
-    buf_free(&d.file);
-    buf_free(&d.segment);
-    buf_free(&d.pending);
-    return code == CLI_OK ? CLI_OK : store_fail(d.failed, code, r->verb);
+    buf_free(&d->file);
+    buf_free(&d->segment);
+    buf_free(&d->pending);
+    return code == CLI_OK ? CLI_OK : store_fail(d->failed, code, verb);
+}
+
+enum cli_exit stage_archive(struct repository *r, struct backup *b, int64_t at_us, struct store *to,
+                            size_t first)
+{
+    struct download d = begin_download(r, b, to);
+    d.first = first;
+    return end_download(&d, add_archive(&d, &b->manifest, at_us), r->verb);
+}
+
+enum cli_exit stage_part(struct repository *r, const struct backup *b, size_t part,
+                         struct store *to, const char *folder)
+{
+    struct download d = begin_download(r, b, to);
+    d.folder = folder;
+    return end_download(
+        &d, b->kind == BACKUP_WHOLE ? download_part(&d, part) : download_directory(&d), r->verb);
+}
+
+enum cli_exit stage_open(struct store *work, const char *parent, const char *verb)
+{
+    char folder[sizeof work->root];
+    if (parent == NULL) parent = getenv("TMPDIR");
+    snprintf(folder, sizeof folder, "%s/moon-restore-XXXXXX",
+             parent != NULL && parent[0] != 0 ? parent : "/tmp");
+    if (mkdtemp(folder) == NULL)
+        return cli_fail(CLI_FAILED, "--work-dir chooses another place.", "%s: cannot create %s: %s",
+                        verb, folder, strerror(errno));
+    enum cli_exit code = store_open(work, folder);
+    work->is_temporary = true;
+    return code;
+}
+
+/* Returns the number behind a word of a file, or UINT64_MAX. */
+static uint64_t number_in(const char *path, const char *word)
+{
+    char text[8192] = "", *end;
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    const char *at = fd >= 0 && read(fd, text, sizeof text - 1) > 0 ? strstr(text, word) : NULL;
+    if (fd >= 0) (void)close(fd);
+    if (at == NULL) return UINT64_MAX;
+    uint64_t number = strtoull(at + strlen(word), &end, 10);
+    return end > at + strlen(word) ? number : UINT64_MAX;
+}
+
+/* In a container the root of the cgroups has its limit. */
+uint64_t stage_free_bytes(void)
+{
+    uint64_t kb = number_in("/proc/meminfo", "MemAvailable:"),
+             limit = number_in("/sys/fs/cgroup/memory.max", "");
+    return kb < limit / 1024 ? kb * 1024 : limit;
 }
 
 /* ---- the scratch node */
@@ -204,7 +281,9 @@ static enum cli_exit tell_failure(struct scratch *s, int status)
     if (WIFEXITED(status) && WEXITSTATUS(status) == 127)
         return cli_fail(CLI_FAILED, "moonctl and moon belong into one folder.",
                         "restore: cannot run moon");
-    return cli_fail(lacks_key ? CLI_REFUSED : CLI_UNHEALTHY,
+    return cli_fail(lacks_key                                            ? CLI_REFUSED
+                    : WIFSIGNALED(status) && WTERMSIG(status) == SIGKILL ? CLI_FAILED
+                                                                         : CLI_UNHEALTHY,
                     lacks_key ? "Give the file with its key by --key-file." : NULL,
                     "restore: the backup cannot be loaded on this machine: %s",
                     text != NULL && text[0] != 0
@@ -265,9 +344,14 @@ enum cli_exit scratch_start(struct scratch *s, const char *folder, int64_t until
                                               "--rdbcompression",
                                               "no",
                                               NULL});
-    if (s->pid < 0) return CLI_FAILED;
+    return s->pid < 0 ? CLI_FAILED : CLI_OK;
+}
+
+enum cli_exit scratch_await(struct scratch *s, void (*tick)(void *ctx), void *ctx)
+{
     for (; !cli_interrupted; cli_sleep(0.005)) {
         int status = 0;
+        if (tick != NULL) tick(ctx);
         if (waitpid(s->pid, &status, WNOHANG) != 0) return tell_failure(s, status);
         if ((s->peer.link.fd < 0 || s->peer.failure != CLI_OK) && !peer_connect(&s->peer)) continue;
         peer_forget(&s->peer);

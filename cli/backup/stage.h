@@ -8,10 +8,17 @@
 #include "cli/backup/repository.h"
 #include "cli/peer.h"
 
-/* Downloads and checks parts into the folders "0", "1" … of `to`; or, with only >= 0, that part into `to` itself. With at_us after
- * the backup's moment its archive is added, and its manifest is changed to say what was added. */
-enum cli_exit stage_download(struct repository *r, struct backup *b, int64_t at_us,
-                             struct store *to, int32_t only);
+/* Makes a folder for staging below `parent`, which may be NULL. */
+enum cli_exit stage_open(struct store *work, const char *parent, const char *verb);
+/* Downloads and checks the archive up to a moment, into the folders `first`, `first` + 1 … of `to`, one for each part. It changes the
+ * backup's manifest to say what was added. */
+enum cli_exit stage_archive(struct repository *r, struct backup *b, int64_t at_us, struct store *to,
+                            size_t first);
+/* Downloads and checks a part, after its archive if that is wanted, and so makes the folder a data directory. */
+enum cli_exit stage_part(struct repository *r, const struct backup *b, size_t part,
+                         struct store *to, const char *folder);
+/* Returns the memory that a scratch node may take on this machine. */
+uint64_t stage_free_bytes(void);
 
 struct scratch {
     pid_t pid;
@@ -19,10 +26,12 @@ struct scratch {
     char log[STORE_PATH_BYTES + 32], socket[64];
     int folder_fd;
 };
-/* Returns when the node has loaded the directory; until_us 0 means all of it. Its data never expires.
+/* The node replays the directory up to the stamp until_us; 0 means all of it. Its data never expires.
  * Commands see all keys of database 0 only with `is_scanned`; otherwise some are only in its first snapshot. */
 enum cli_exit scratch_start(struct scratch *s, const char *folder, int64_t until_us,
                             bool is_scanned);
+/* Returns when it has loaded the directory. It calls `tick`, unless that is NULL, meanwhile. */
+enum cli_exit scratch_await(struct scratch *s, void (*tick)(void *ctx), void *ctx);
 void scratch_stop(struct scratch *s); /* also after a failed start */
 
 #endif

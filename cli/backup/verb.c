@@ -80,14 +80,16 @@ static enum cli_exit create(struct backup_args *a, struct repository *r)
 static void tell_part(const struct manifest *m, uint32_t part)
 {
     size_t count = COUNT_IN(struct part, &m->parts);
-    struct slot_set *sets = mem_alloc(MEM_CONN, count * sizeof *sets), shared;
-    (void)claims_resolve(m, INT64_MAX, sets, &shared);
+    struct buf all = {.tag = MEM_CONN};
+    claims_add(&all, m);
+    (void)claims_resolve(&all, AT_THE_END);
     if (count > 1)
         fprintf(stderr,
                 "This is only part %u of 0 to %zu, the slots %s. --part chooses another; `moonctl "
                 "restore` takes the whole cluster.\n",
-                part, count - 1, slot_set_text(&sets[part]).text);
-    mem_free(MEM_CONN, sets, count * sizeof *sets);
+                part, count - 1,
+                slot_set_text(&((struct claimant *)(void *)all.data)[part].slots).text);
+    buf_free(&all);
 }
 
 static enum cli_exit download_into(struct repository *r, struct backup *b, const char *dir,
@@ -106,7 +108,7 @@ static enum cli_exit download_into(struct repository *r, struct backup *b, const
     }
     buf_free(&names);
     if (code != CLI_OK) return cli_fail(code, NULL, "backup: %s is not empty", dir);
-    code = stage_download(r, b, 0, &to, (int32_t)part);
+    code = stage_part(r, b, part, &to, "");
     if (code != CLI_OK) (void)store_remove_all(&to, "log", NULL, NULL);
     if (code == CLI_OK && b->kind == BACKUP_WHOLE) tell_part(&b->manifest, part);
     if (code == CLI_OK) printf("%s: copied and checked\n", dir);
@@ -162,13 +164,15 @@ static int parse(struct backup_args *a, int argc, char **argv, enum cli_exit *co
         {.name = "max-rate", .kind = ARGS_U64, .target = &s->create.max_rate, .value = "BYTES", .help = "read at most so much a second, such as 50mb"},
         {.name = "every", .kind = ARGS_SECONDS, .target = &s->every_s, .max = CENTURY_S, .help = "run: time between backups (1d)"},
         {.name = "interval", .kind = ARGS_SECONDS, .target = &s->interval_s, .help = "run: time between pieces of the archive (5s)"},
+        {.name = "prove-every", .kind = ARGS_SECONDS, .target = &s->prove_every_s, .max = CENTURY_S, .help = "run: time between trial restores (1d); 0 makes none"},
+        {.name = "work-dir", .kind = ARGS_TEXT, .target = &s->work_dir, .value = "DIR", .help = "run: where a trial restore is unpacked (TMPDIR)"},
         {.name = "keep", .kind = ARGS_SECONDS, .target = &s->keep.seconds, .max = CENTURY_S, .help = "remove what is not needed to go back so far, such as 7d"},
         {.name = "keep-last", .kind = ARGS_U32, .target = &s->keep.count, .min = 1, .max = UINT32_MAX, .help = "remove all but so many backups"},
         {.name = "adopt", .kind = ARGS_TEXT, .target = &s->create.adopted, .value = "BACKUP", .help = "take over the URL of another cluster, whose newest backup this is"},
         {.name = "dry-run", .kind = ARGS_FLAG, .target = &s->keep.dry_run, .help = "prune: only show what would go"},
         {.name = "part", .kind = ARGS_U32, .target = &a->part, .help = "restore: which group (0: that of the node which create asked)"},
         {.name = "dir", .kind = ARGS_TEXT, .target = &a->source.dir, .help = "create: the data directory of a stopped node"},
-        {.name = "key-file", .kind = ARGS_TEXT, .target = &moon_key_file, .help = "keys of an encrypted data directory"},
+        {.name = "key-file", .kind = ARGS_TEXT, .target = &moon_key_file, .help = "keys of encrypted data, for verify, --dir and trial restores"},
         S3_OPTIONS, PEER_OPTIONS(&a->source.node), OUTPUT_OPTIONS,
     };
     // clang-format on
@@ -192,8 +196,9 @@ enum cli_exit cli_backup(int argc, char **argv)
     static struct backup_args a; /* too much for a stack */
     struct repository r;
     enum cli_exit code;
-    a = (struct backup_args){.source.node = PEER("backup"),
-                             .schedule = {.every_s = 86400, .interval_s = 5}};
+    a = (struct backup_args){
+        .source.node = PEER("backup"),
+        .schedule = {.every_s = 86400, .interval_s = 5, .prove_every_s = 86400}};
     int action = parse(&a, argc, argv, &code);
     if (action < 0) return code;
     code = repository_open(&r, "backup", a.words[1]);

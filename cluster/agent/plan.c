@@ -41,13 +41,15 @@ static bool is_alone_and_idle(const struct agent_node *n)
 static bool may_leave(const struct agent_node *n)
 {
     assert(n->group != NULL);
-    if (is_primary(n) || n->standing == TOPO_ELIGIBLE) return false;
+    if (is_primary(n) || n->standing == TOPO_ELIGIBLE || n->kept_for_consumer) return false;
     return n->standing == TOPO_OUTSIDE || n->group->isr > n->group->min_isr;
 }
 
 static bool can_hold(const struct agent_node *n, const struct agent_group *g)
 {
-    if (!n->fit || !agent_stays(n) || (n->kept_for != NULL && n->kept_for != g)) return false;
+    if (!n->fit || !agent_stays(n) || (n->kept_for != NULL && n->kept_for != g) ||
+        n->kept_for_consumer)
+        return false;
     if (g->mode == TOPO_SYNC_FSYNC && (n->vitals->flags & VITALS_PERSISTENT) == 0) return false;
     return n->vitals->memory_max_bytes == 0 ||
            g->bytes_per_slot * g->slots <= (double)n->vitals->memory_max_bytes;
@@ -233,7 +235,9 @@ static struct agent_step relieve(const struct agent_view *v, struct agent_node *
 {
     struct agent_group *g = n->group;
     if (is_alone_and_idle(n))
-        return n->leaving ? node_step(AGENT_LEAVE, n, g, "it has no role any more") : NOTHING;
+        return n->leaving && !n->kept_for_consumer
+                   ? node_step(AGENT_LEAVE, n, g, "it has no role any more")
+                   : NOTHING;
     if (!g->wanted || g->moving) return NOTHING;
     if (is_primary(n) && heir_of(g) != NULL)
         return node_step(AGENT_PROMOTE, heir_of(g), g, "its primary is leaving");

@@ -241,6 +241,9 @@ struct agent_step agent_plan_slots(const struct agent_view *v)
     if (v->wanted == 0) return NOTHING;
     struct scales s = scales_of(v);
     if (v->unowned_slots > 0) return v->shape.primaries != 0 ? assign_unowned(v, &s) : NOTHING;
+    EACH_NODE (n, v) {
+        if (agent_says(n, VITALS_RESTORING)) return NOTHING; /* It fills the groups unevenly. */
+    }
     EACH_GROUP (g, v) {
         moving += g->moving;
     }

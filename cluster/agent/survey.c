@@ -206,6 +206,12 @@ struct cluster_health agent_survey(const struct agent_view *v, struct buf *lines
     }
     survey_size(&s);
     s.counts.shape_unmet |= v->has_shape && s.counts.groups_short > 0;
+    EACH_NODE (n, v) {
+        if (n->kept_for_consumer && (n->leaving || (s.counts.shape_unmet && n->group->slots == 0)))
+            tell(&s, n, "shape",
+                 "it stays in its group until the changes in its WAL are read: let the consumer "
+                 "catch up, or drop its slot (CDC.SLOT LIST)");
+    }
     survey_last_job(&s);
     return s.counts;
 }

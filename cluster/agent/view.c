@@ -128,6 +128,39 @@ static void describe_group(struct agent_view *v, struct agent_group *g,
     v->unowned_slots -= g->slots;
 }
 
+/* ---- Changes that a consumer of CDC has not read are only in the WALs of the members that saw them. */
+
+/* A group that has received slots needs their former group until a consumer has passed the move. Vitals that were taken before the
+ * move do not tell. */
+static bool is_read_to_its_end(const struct agent_view *v, const struct agent_group *g)
+{
+    if (!agent_says(g->primary, VITALS_HAS_FEEDS)) return true;
+    if (agent_says(g->primary, VITALS_UNREAD | VITALS_UNREAD_ARRIVAL) ||
+        g->primary->vitals->slots != 0)
+        return false;
+    EACH_GROUP (other, v) {
+        const struct agent_node *n = other->primary;
+        if (other->slots > 0 && (n->vitals == NULL || n->vitals->slots != other->slots ||
+                                 (n->vitals->flags & VITALS_UNREAD_ARRIVAL) != 0))
+            return false;
+    }
+    return true;
+}
+
+static bool is_needed_by_consumer(const struct agent_view *v, const struct agent_node *n)
+{
+    const struct agent_group *g = n->group;
+    if (g == NULL || !agent_says(n, VITALS_HAS_FEEDS)) return false;
+    if (agent_says(n, VITALS_HOLDS_SNAPSHOT)) return true;
+    if (g->members == 1) return g->slots == 0 && !is_read_to_its_end(v, g);
+
+    EACH_MEMBER_OF (m, g) {
+        if (m != n && agent_says(m, VITALS_HAS_FEEDS) && !agent_says(m, VITALS_LACKS_UNREAD))
+            return false;
+    }
+    return true;
+}
+
 static void keep_namesakes(const struct agent_view *v)
 {
     EACH_GROUP (g, v) {
@@ -286,6 +319,9 @@ void agent_view_build(struct agent_view *v, const struct topology *t,
     keep_namesakes(v);
     find_resting(v, senses->now_us);
     agent_view_count(v);
+    EACH_NODE (n, v) {
+        n->kept_for_consumer = is_needed_by_consumer(v, n);
+    }
 }
 
 void agent_view_free(struct agent_view *v)

@@ -27,6 +27,8 @@ struct agent_node {
     bool gone;
     bool overdue; /* The node has been silent for the shape's replace-after time. */
     bool leaving, witness;
+    bool
+        kept_for_consumer; /* It must stay in its group, because only it has changes that a CDC slot needs. */
     uint64_t room_bytes;     /* The memory that the node has free below 90% of its maxmemory. */
     struct agent_node *next; /* The next member of the same group. */
 };

@@ -27,6 +27,13 @@ enum vitals_flag {
     VITALS_GROUP_UNPROVEN = 64,
     VITALS_BEST_COPY = 128,   /* Of the members that are back, this one has the most. */
     VITALS_KEEPS_SLOTS = 256, /* The node has found no slots worth moving for the balance. */
+    VITALS_RESTORING = 512,   /* A backup is being restored into the node. */
+    /* These are about the CDC slots of the node's group (node/cdc/ticker.h). */
+    VITALS_HAS_FEEDS = 1024,      /* It has some. */
+    VITALS_UNREAD = 2048,         /* A primary has changes that a consumer has not confirmed. */
+    VITALS_UNREAD_ARRIVAL = 4096, /* Among them are hash slots that came from another group. */
+    VITALS_LACKS_UNREAD = 8192,   /* The node got its copy after some of the unconfirmed changes. */
+    VITALS_HOLDS_SNAPSHOT = 16384, /* A consumer still reads its snapshot from this node. */
 };
 #define VITALS_SICK (VITALS_SHARD_HANGS | VITALS_DISK_HANGS | VITALS_DISK_FAILED)
 

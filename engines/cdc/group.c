@@ -2,6 +2,10 @@
 
 #include <stdio.h>
 
+/* The marks are logged as ended terms with even numbers, which no primary draws. So 0.1.0 carries them along, and as each stays true
+ * for ever, that does no harm. */
+enum { MARK_QUIET_TO = 2, MARK_QUIET_FROM = 4, MARK_ARRIVAL = 6, MARKS = 3 };
+
 struct cdc_group cdc_group = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
 void cdc_group_lock(void)
@@ -51,6 +55,12 @@ uint64_t cdc_group_oldest(void)
     return oldest;
 }
 
+uint64_t cdc_group_skip_quiet(uint64_t tick)
+{
+    const struct cdc_marks *m = &cdc_group.marks;
+    return tick != 0 && tick >= m->quiet_from && tick < m->quiet_to ? m->quiet_to : tick;
+}
+
 bool cdc_group_has_survived(const struct cdc_tick *t)
 {
     for (uint32_t i = 0; i < cdc_group.terms_count; i++)
@@ -60,7 +70,9 @@ bool cdc_group_has_survived(const struct cdc_tick *t)
 
 void cdc_group_end_term(void)
 {
-    uint32_t gone = cdc_group.terms_count == CDC_TERMS_MAX;
+    uint32_t gone = cdc_group.terms_count + MARKS >= CDC_TERMS_MAX
+                        ? cdc_group.terms_count + MARKS + 1 - CDC_TERMS_MAX
+                        : 0;
     while (gone < cdc_group.terms_count && cdc_group.terms[gone].last < cdc_group_oldest())
         gone++;
     cdc_group.terms_count -= gone;
@@ -79,7 +91,13 @@ static size_t logged_bytes(const struct group_slot *s)
 
 void cdc_group_encode(struct buf *out)
 {
-    buf_add(out, &cdc_group.terms_count, sizeof cdc_group.terms_count);
+    const struct cdc_term marks[MARKS] = {{MARK_QUIET_FROM, cdc_group.marks.quiet_from},
+                                          {MARK_QUIET_TO, cdc_group.marks.quiet_to},
+                                          {MARK_ARRIVAL, cdc_group.marks.arrival}};
+    uint32_t added = cdc_group.terms_count + MARKS <= CDC_TERMS_MAX ? MARKS : 0,
+             count = cdc_group.terms_count + added;
+    buf_add(out, &count, sizeof count);
+    buf_add(out, marks, added * sizeof *marks);
     buf_add(out, cdc_group.terms, cdc_group.terms_count * sizeof *cdc_group.terms);
     EACH_GROUP_SLOT (s) {
         buf_add(out, s, logged_bytes(s));
@@ -94,6 +112,23 @@ static bool take(struct bytes *rest, void *out, size_t bytes)
     return true;
 }
 
+static void take_marks(uint32_t terms)
+{
+    struct cdc_marks *m = &cdc_group.marks;
+    *m = (struct cdc_marks){.arrival = 0};
+    for (const struct cdc_term *t = cdc_group.terms; t < cdc_group.terms + terms; t++) {
+        uint64_t *mark = t->term == MARK_QUIET_FROM ? &m->quiet_from
+                         : t->term == MARK_QUIET_TO ? &m->quiet_to
+                         : t->term == MARK_ARRIVAL  ? &m->arrival
+                                                    : NULL;
+        if (mark != NULL)
+            *mark = t->last;
+        else
+            cdc_group.terms[cdc_group.terms_count++] = *t;
+    }
+    if (m->quiet_from == 0) m->quiet_to = 0; /* 0.1.0 drops old terms from the front. */
+}
+
 static bool decode(struct bytes rest)
 {
     const size_t head = offsetof(struct group_slot, owned);
@@ -102,7 +137,7 @@ static bool decode(struct bytes rest)
     if (!take(&rest, &terms, sizeof terms) || terms > CDC_TERMS_MAX ||
         !take(&rest, cdc_group.terms, terms * sizeof *cdc_group.terms))
         return false;
-    cdc_group.terms_count = terms;
+    take_marks(terms);
     while (rest.len > 0) {
         struct group_slot *s = cdc_group_add("");
         bool whole =

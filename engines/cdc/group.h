@@ -48,6 +48,11 @@ struct group_slot {
 extern struct cdc_group {
     pthread_mutex_t lock; /* of all but the counts at the end */
     struct cdc_tick last;
+    struct cdc_marks {
+        uint64_t quiet_from,
+            quiet_to; /* No change lies between these two ticks, so a cursor there needs no WAL to go on. */
+        uint64_t arrival; /* The last tick at which hash slots arrived. */
+    } marks;
     uint32_t terms_count, slots_count;
     struct cdc_term terms[CDC_TERMS_MAX]; /* that have ended */
     struct group_slot slots[CDC_GROUP_SLOTS_MAX];
@@ -63,6 +68,8 @@ struct group_slot *cdc_group_find(const char *name);
 struct group_slot *cdc_group_add(const char *name); /* NULL: there are too many */
 void cdc_group_drop(struct group_slot *s);
 uint64_t cdc_group_oldest(void); /* the earliest tick that a slot needs; UINT64_MAX: none does */
+uint64_t
+cdc_group_skip_quiet(uint64_t tick); /* the latest tick that is known to name the same state */
 bool cdc_group_has_survived(const struct cdc_tick *t);
 void cdc_group_end_term(void); /* that of the last tick */
 void cdc_group_encode(struct buf *out);

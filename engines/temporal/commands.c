@@ -79,6 +79,13 @@ static bool reaches(struct exec *x, const struct db_key *key, int64_t *from_ms)
 bool temporal_read(struct exec *x, struct bytes name, int64_t at_ms, struct record **out)
 {
     struct db_key key = exec_key(x, name);
+    struct buf why = {.tag = MEM_EXEC};
+    (void)exec_peek(x, &key); /* goes to its shard */
+    if (temporal_is_ambiguous(x->shard, at_ms, &why)) {
+        reply_errorf(x->reply, "%.*s", (int)why.len, (const char *)why.data);
+        buf_free(&why);
+        return false;
+    }
     if (!reaches(x, &key, &at_ms)) return false;
     int64_t now_ms = temporal_now_ms(x->shard);
     if (at_ms > now_ms) at_ms = now_ms;

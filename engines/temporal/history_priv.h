@@ -53,7 +53,9 @@ struct history {
     uint64_t serial;
     int64_t newest_ms;
     int64_t newest_rule_ms; /* The time of the last command that set a rule. */
-    int64_t watched_ms;     /* temporal_watch_past() */
+    int64_t doubt_us,
+        doubted_newest_ms; /* The clock's last doubt_until_us, and the time when it was noticed. */
+    int64_t watched_ms;    /* temporal_watch_past() */
     uint64_t late_entries;
     int64_t pass_us;
     size_t iteration_bytes; /* logged in the pass of that time */
@@ -132,6 +134,10 @@ void slot_horizons_log(struct history *h);
 /* ---- record.c, undo.c */
 struct recording;
 /* Returns the time under which a change by a command of that time is recorded. */
+int64_t history_clock_ms(
+    const struct history *h); /* It follows a step of the clock only once that has lasted. */
+/* Times from the first call after a step of the clock on are not ambiguous. */
+struct steady_memory history_note_doubt(struct history *h);
 int64_t history_time_of_change(const struct history *h, int64_t command_ms);
 void recording_add(struct recording *r, uint32_t opcode, const struct bytes *args, uint32_t argc);
 /* False: this command needs an image. */

@@ -1,6 +1,7 @@
 /* A primary records: before a retained key first changes, an image of its value (or undo.c); then each of its effects, with the time.
  * Entries are logged in one group with their effect, so recovery and replicas have both or neither. */
 #include "engines/temporal/history_priv.h"
+#include "shard/base/steady.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/log_value.h"
 
@@ -44,9 +45,10 @@ static bool lacks_image(const struct chain *c)
  * time stands still. */
 int64_t history_time_of_change(const struct history *h, int64_t command_ms)
 {
+    if (command_ms > 0) command_ms = steady_believed(command_ms * 1000) / 1000;
     if (command_ms > 0 && command_ms < h->newest_rule_ms) command_ms = h->newest_rule_ms;
     if (likely(command_ms >= h->newest_ms && command_ms > 0)) return command_ms;
-    int64_t clock_ms = clock_wall_us(h->shard->reactor.clock) / 1000;
+    int64_t clock_ms = history_clock_ms(h);
     if (clock_ms < h->newest_ms) return h->newest_ms;
     return command_ms > 0 ? command_ms : clock_ms;
 }

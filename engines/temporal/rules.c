@@ -4,6 +4,7 @@
 
 #include "engines/temporal/history_priv.h"
 #include "shard/base/scope.h"
+#include "shard/base/steady.h"
 
 static bool same_owner(const struct rule *r, uint8_t db, struct bytes index)
 {
@@ -69,6 +70,7 @@ void rules_free(struct history *h)
 
 static int64_t horizon_at(const struct rule *r, int64_t now_ms)
 {
+    now_ms = steady_cautious(now_ms * 1000, r->retain_ms * 1000) / 1000;
     return now_ms - r->retain_ms > r->horizon_ms ? now_ms - r->retain_ms : r->horizon_ms;
 }
 
@@ -162,7 +164,7 @@ void rules_change(struct exec *x, struct rule like)
      * keeps only the latest. */
     like.horizon_ms = history_time_of_change(h, x->now_ms);
     h->newest_rule_ms = like.horizon_ms;
-    if (old != NULL) like.horizon_ms = horizon_at(old, x->now_ms);
+    if (old != NULL) like.horizon_ms = horizon_at(old, like.horizon_ms);
     rules_set_logged(h, &like);
     rules_advance(h);
 }

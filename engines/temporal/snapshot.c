@@ -2,6 +2,7 @@
  * their time, and then to let the latest of these pass. Waiting out that millisecond keeps the times of changes true, however
  * often it is called. */
 #include "engines/temporal/history_priv.h"
+#include "shard/base/steady.h"
 
 #define WAIT_MS_MAX 2 /* a shard whose clock is further behind skips ahead */
 
@@ -15,12 +16,15 @@ static int64_t time_in(struct bytes text)
 bool history_answer(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
 {
     struct history *h = history_from(e);
-    int64_t ms = time_in(a->question), clock_ms = clock_wall_us(h->shard->reactor.clock) / 1000;
+    int64_t ms = time_in(a->question), clock_ms = history_clock_ms(h);
     (void)budget_us;
     if (ms == 0) {
+        (void)history_note_doubt(h);
         ms = history_now_ms(h);
     } else {
-        if (engine_now_ms(h->host) <= ms && ms - clock_ms < WAIT_MS_MAX) return true;
+        if (steady_believed(engine_now_ms(h->host) * 1000) / 1000 <= ms &&
+            ms - clock_ms < WAIT_MS_MAX)
+            return true;
         if (h->newest_ms <= ms) h->newest_ms = ms + 1;
     }
     buf_addf(a->out, "%lld", (long long)ms);

@@ -2,6 +2,7 @@
 #include "engines/temporal/history_priv.h"
 
 #include "engines/engines.h"
+#include "shard/base/steady.h"
 #include "shard/exec/engines.h"
 
 #define SAVED_BYTES_PER_STEP 4096u
@@ -34,9 +35,46 @@ bool history_may_log(const struct history *h)
     return h->started && !h->paused && !atomic_load(&is_replica);
 }
 
+int64_t history_clock_ms(const struct history *h)
+{
+    return steady_believed(clock_wall_us(h->shard->reactor.clock)) / 1000;
+}
+
+struct steady_memory history_note_doubt(struct history *h)
+{
+    int64_t now_ms = history_now_ms(h);
+    struct steady_memory clock = steady_recall();
+    if (h->doubt_us != clock.doubt_until_us) h->doubted_newest_ms = now_ms;
+    h->doubt_us = clock.doubt_until_us;
+    return clock;
+}
+
+/* Changes keep their order when the clock goes back, so they get later times than it shows. A time between cannot be placed. */
+bool temporal_is_ambiguous(const struct shard *s, int64_t at_ms, struct buf *why)
+{
+    struct history *h = history_of(s);
+    int64_t from_us, until_us;
+    bool is_pending = steady_is_pending(&from_us, &until_us) && at_ms >= from_us / 1000 &&
+                      at_ms < until_us / 1000 + 1;
+    if (is_pending && llabs(at_ms - history_now_ms(h)) < 1000) is_pending = false;
+    if (!is_pending) {
+        struct steady_memory clock = history_note_doubt(h);
+        from_us = clock.doubt_from_us;
+        until_us = clock.doubt_until_us / 1000 < h->doubted_newest_ms ? clock.doubt_until_us
+                                                                      : h->doubted_newest_ms * 1000;
+    }
+    if (!is_pending && (at_ms < from_us / 1000 || at_ms >= until_us / 1000)) return false;
+    buf_addf(why,
+             "ERR AS_OF %lld is ambiguous, because the server's clock was set: ask for a time "
+             "before %lld or from %lld on, or for one that TEMPORAL.SNAPSHOT_AT returns now",
+             (long long)at_ms, (long long)(from_us / 1000),
+             (long long)(until_us / 1000 + is_pending));
+    return true;
+}
+
 int64_t history_now_ms(const struct history *h)
 {
-    int64_t clock_ms = clock_wall_us(h->shard->reactor.clock) / 1000;
+    int64_t clock_ms = history_clock_ms(h);
     return clock_ms > h->newest_ms ? clock_ms : h->newest_ms;
 }
 

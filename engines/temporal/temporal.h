@@ -78,6 +78,8 @@ void temporal_retain_for(struct exec *x, struct bytes index, struct bytes prefix
 void temporal_drop_scope(struct exec *x, struct bytes scope);
 /* The earliest time at which all documents of the index are known. */
 int64_t temporal_index_horizon(const struct shard *s, uint8_t db, struct bytes index);
+/* Returns true, and the error, if a step of the clock has left it open which moment that time names. */
+bool temporal_is_ambiguous(const struct shard *s, int64_t at_ms, struct buf *why);
 /* The error for a time before a horizon. */
 void temporal_explain_horizon(struct buf *why, int64_t at_ms, int64_t horizon_ms);
 int64_t temporal_now_ms(const struct shard *s); /* no change has a later time */

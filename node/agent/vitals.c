@@ -6,6 +6,7 @@
 #include "cluster/agent/survey.h"
 #include "node/admin/latency_timeline.h"
 #include "node/agent/agent.h"
+#include "node/agent/flags.h"
 #include "node/cluster/group.h"
 #include "node/cluster/watchdog.h"
 
@@ -48,12 +49,30 @@ static uint32_t recovery_flags(void)
            (s.has_best_copy ? VITALS_BEST_COPY : 0u);
 }
 
+static agent_flags_of *flag_sources[2];
+static size_t flag_sources_count;
+
+void agent_add_flags(agent_flags_of *source)
+{
+    assert(flag_sources_count < COUNT_OF(flag_sources));
+    flag_sources[flag_sources_count++] = source;
+}
+
+static uint32_t added_flags(struct topo_id me)
+{
+    uint32_t flags = 0;
+    for (size_t i = 0; i < flag_sources_count; i++)
+        flags |= flag_sources[i](&me);
+    return flags;
+}
+
 static uint32_t own_flags(struct loop *l)
 {
     struct watchdog_report watched = watchdog_report();
     bool disk_failed = atomic_load(&node.shared.refusing) != 0 || ctl_failure(loop_ctl(l)) != NULL;
     bool persistent = stat_get(&node.workers[0]->shard.log_stats.is_on) != 0;
-    return recovery_flags() | (agent_keeps_slots(l) ? VITALS_KEEPS_SLOTS : 0u) |
+    return recovery_flags() | added_flags(ctl_me(loop_ctl(l))) |
+           (agent_keeps_slots(l) ? VITALS_KEEPS_SLOTS : 0u) |
            (watched.shard_hangs ? VITALS_SHARD_HANGS : 0u) |
            (watched.disk_hangs ? VITALS_DISK_HANGS : 0u) | (disk_failed ? VITALS_DISK_FAILED : 0u) |
            (persistent ? VITALS_PERSISTENT : 0u);

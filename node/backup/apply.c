@@ -44,14 +44,15 @@ void backup_run_apply(struct exec *x)
                                      .engine = (uint8_t)engine};
     const struct engine_record entry = {
         .kind = u.opcode, .slot = u.slot, .db = u.db, .args = args, .argc = u.argc};
-    bool of_history = engine == ENGINE_ID(temporal) && opcode == TEMPORAL_ENTRY;
+    bool of_history = engine == ENGINE_ID(temporal) &&
+                      (opcode == TEMPORAL_ENTRY || (opcode == TEMPORAL_FORGET && u.argc == 1));
     bool of_key =
         engine == 0 && (opcode == OP_EFFECT || (opcode >= OP_XADD && opcode <= OP_HSETEX));
     if (!(of_history || of_key) || !migration_is_well_formed(x->shard, &u))
         reply_error(
             x->reply,
             "ERR BACKUP.APPLY does not accept this kind of record, or the record is malformed");
-    else if (of_history && !temporal_may_append(x->shard, &entry))
+    else if (of_history && opcode == TEMPORAL_ENTRY && !temporal_may_append(x->shard, &entry))
         reply_error(x->reply,
                     "ERR the key has a newer history here: it was written during the restore");
     else if (of_history ? temporal_import(x->shard, &entry) == RC_OK

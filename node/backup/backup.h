@@ -3,6 +3,7 @@
 #ifndef MOON_NODE_BACKUP_BACKUP_H
 #define MOON_NODE_BACKUP_BACKUP_H
 
+#include "node/agent/flags.h"
 #include "node/worker.h"
 #include "shard/journal/ship.h"
 
@@ -12,10 +13,12 @@
 void timeline_follow(struct worker *w);
 /* Replies with one line for each change of this node's slots after since_us, plus the one in
  * effect at that time. */
-void timeline_reply(struct reply *r, int64_t since_us);
+void timeline_reply(const struct worker *w, struct reply *r, int64_t since_us);
 /* Returns the earliest time from which the WAL is a faithful history of this node's slots.
  * INT64_MAX means that it does not even reflect the present. */
 int64_t timeline_whole_since_us(void);
+/* Returns when this node last held a primary's lease, or INT64_MAX if it does now. */
+int64_t timeline_led_until_us(void);
 
 /* ---- Reading the WAL for a backup (read.c). Any worker may call these. */
 void backup_read(struct call *c, const struct log_range *range, int64_t until_us);
@@ -25,6 +28,12 @@ struct journal_set *backup_enter_log(const struct worker *w);
 void backup_leave_log(void);
 #define ERR_BACKUP_NO_LOG                                                                          \
     "ERR the node keeps no log (appendonly no), or is still writing its first checkpoint"
+
+/* ---- BACKUP.DIGEST (digest.c). */
+void backup_run_digest(struct call *c);
+
+/* Returns VITALS_RESTORING while moonctl restores into this node. Any thread may call it (commands.c). */
+agent_flags_of backup_vitals_flags;
 
 /* ---- The commands that restore data (apply.c). They run on the shards. */
 cmd_run backup_run_apply, backup_run_horizon;

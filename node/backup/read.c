@@ -8,6 +8,7 @@
 #include "node/persistence/late_log.h"
 #include "node/persistence/notes.h"
 #include "shard/base/log.h"
+#include "shard/base/steady.h"
 #include "shard/base/thread.h"
 #include "shard/rt/inbox.h"
 
@@ -248,13 +249,25 @@ static bool has_work(const struct worker *w)
     return inbox_pending(&work->done);
 }
 
+static void remember_clock(struct steady_memory m)
+{
+    note_set(NOTE_LEAD, m.lead_us);
+    note_set(NOTE_LEAD_SINCE, m.since_us);
+    note_set(NOTE_DOUBT_FROM, m.doubt_from_us);
+    note_set(NOTE_DOUBT_UNTIL, m.doubt_until_us);
+}
+
 static bool init(void)
 {
+    agent_add_flags(backup_vitals_flags);
     notes_load(node.dir);
+    steady_start((struct steady_memory){note_get(NOTE_LEAD), note_get(NOTE_LEAD_SINCE),
+                                        note_get(NOTE_DOUBT_FROM), note_get(NOTE_DOUBT_UNTIL)},
+                 remember_clock);
     if (!config.cluster_enabled && note_get(NOTE_COPIED) == INT64_MAX)
         /* A restart interrupted the copy of another node's data, and outside a cluster that copy
          * will never finish. */
-        note_set(NOTE_COPIED, node.start_wall_us);
+        note_set(NOTE_COPIED, steady_stamp_now());
     return true;
 }
 

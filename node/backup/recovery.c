@@ -86,6 +86,7 @@ static enum rc recover(struct io *io, const char *target, const char *copy, stru
         rc = journal_place_find(&opts, io, &place, why);
     } else {
         place.until_us = time_text_parse(target_time);
+        rc = log_copy_stamp_of(node.dir, &place.until_us, why);
     }
     const struct journal_copy c = {.source = node.dir, .target = copy, .until_us = place.until_us};
     if (rc == RC_OK) rc = log_copy_checked(&c, io, &done, why);

@@ -8,12 +8,13 @@
 #include "node/cluster/cluster.h"
 #include "node/persistence/notes.h"
 #include "node/replication/group/flow.h"
+#include "shard/base/steady.h"
 
 #define ENTRIES_MAX 1024u
 
 struct entry {
     int64_t us;
-    uint64_t version;
+    uint64_t version; /* It is 0 for a replica, so that any primary's claim is stronger. */
     struct buf slots; /* The text "owned staged importing", each a list of slot ranges. */
 };
 static struct {
@@ -21,10 +22,13 @@ static struct {
     struct entry ring[ENTRIES_MAX];
     uint64_t count, version; /* The number of entries ever made, and the newest map version seen. */
     struct topo_cluster_id cluster;
-    _Atomic int64_t whole_since_us;
+    _Atomic int64_t whole_since_us, led_us; /* The latter: when it last held the lease. */
+    bool leads;
+    atomic_bool has_lease;
 } timeline = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
-enum claim { OWNED = 1, STAGED, IMPORTING };
+/* A replica gets a migration's map and its data at different times, so it claims no slot that is MOVING. */
+enum claim { OWNED = 1, STAGED, IMPORTING, MOVING };
 
 static void add_ranges(struct buf *out, const uint8_t *claims, enum claim claim)
 {
@@ -39,21 +43,34 @@ static void add_ranges(struct buf *out, const uint8_t *claims, enum claim claim)
     buf_addf(out, "%s%s", out->len > start ? "" : "-", claim == IMPORTING ? "" : " ");
 }
 
-static void describe(const struct slotmap *map, uint16_t group, struct buf *out)
+static void mark_moves(const struct slotmap *map, struct topo_id id, bool leads, uint8_t *claims)
 {
-    static uint8_t claims[SLOT_COUNT]; /* Guarded by timeline.lock. */
-    memset(claims, 0, sizeof claims);
-    struct topo_id id = group != SLOTMAP_NONE ? map->groups[group].id : (struct topo_id){{0}};
-    for (uint32_t i = 0; group != SLOTMAP_NONE && i < map->migrations_count; i++) {
+    for (uint32_t i = 0; i < map->migrations_count; i++) {
         const struct topo_migration *m = &map->migrations[i];
-        if (m->state >= TOPO_MIG_DONE || !topo_id_equal(m->target, id)) continue;
+        if (m->state >= TOPO_MIG_DONE ||
+            !(topo_id_equal(m->target, id) || (!leads && topo_id_equal(m->source, id))))
+            continue;
         for (const struct topo_range *r = m->ranges; r < m->ranges + m->ranges_count; r++)
-            memset(claims + r->first, STAGED, (size_t)(r->last - r->first) + 1);
+            for (uint32_t slot = r->first; slot <= r->last; slot++)
+                if (!leads || claims[slot] != OWNED) claims[slot] = leads ? STAGED : MOVING;
     }
-    for (uint32_t i = 0; group != SLOTMAP_NONE && i < map->marks_count; i++)
-        if (topo_id_equal(map->marks[i].importing_to, id)) claims[map->marks[i].slot] = IMPORTING;
-    for (uint32_t slot = 0; group != SLOTMAP_NONE && slot < SLOT_COUNT; slot++)
+}
+
+static void find_claims(const struct slotmap *map, uint16_t group, bool leads, uint8_t *claims)
+{
+    memset(claims, 0, SLOT_COUNT);
+    if (group == SLOTMAP_NONE) return;
+    struct topo_id id = map->groups[group].id;
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
         if (map->group_of[slot] == group) claims[slot] = OWNED;
+    mark_moves(map, id, leads, claims);
+    for (uint32_t i = 0; i < map->marks_count; i++)
+        if (topo_id_equal(map->marks[i].importing_to, id) && claims[map->marks[i].slot] != OWNED)
+            claims[map->marks[i].slot] = IMPORTING;
+}
+
+static void describe(const uint8_t *claims, struct buf *out)
+{
     for (enum claim claim = OWNED; claim <= IMPORTING; claim++)
         add_ranges(out, claims, claim);
 }
@@ -63,42 +80,61 @@ static void raise_whole_since(int64_t us)
     if (us > timeline.whole_since_us) timeline.whole_since_us = us;
 }
 
+/* Returns true if a slot has come or gone although no migration was seen. */
+static bool is_surprise(const uint8_t *before, const uint8_t *now)
+{
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
+        if ((before[slot] == OWNED) != (now[slot] == OWNED) && before[slot] != MOVING &&
+            now[slot] != MOVING)
+            return true;
+    return false;
+}
+
 static void note_map(const struct worker *w)
 {
+    static uint8_t before[SLOT_COUNT], claims[SLOT_COUNT]; /* Guarded by timeline.lock. */
     struct buf slots = {.tag = MEM_CLUSTER};
     struct entry *next = &timeline.ring[timeline.count % ENTRIES_MAX];
     const struct entry *last = &timeline.ring[(timeline.count + ENTRIES_MAX - 1) % ENTRIES_MAX];
-    int64_t now_us = clock_wall_us(&clock_real);
-    describe(w->map, w->map->nodes[w->map_me].group, &slots);
-    if (bytes_equal(buf_bytes(&slots), buf_bytes(&last->slots))) {
+    uint16_t group = w->map->nodes[w->map_me].group;
+    bool leads = group != SLOTMAP_NONE && w->map->groups[group].primary == w->map_me;
+    int64_t now_us = steady_stamp_now(), us = now_us;
+    find_claims(w->map, group, leads, claims);
+    describe(claims, &slots);
+    if (timeline.count == 0 || (!leads && is_surprise(before, claims))) raise_whole_since(now_us);
+    memcpy(before, claims, sizeof before);
+    if (leads == timeline.leads && bytes_equal(buf_bytes(&slots), buf_bytes(&last->slots))) {
         buf_free(&slots);
         return;
     }
-    /* A replica gets a migration's map and its data at different times, so its earlier history
-     * is unreliable. */
-    if (timeline.count == 0 || role_is_replica()) raise_whole_since(now_us);
+    /* A primary may learn late that it was replaced. Its time ended with its lease. */
+    if (timeline.leads && !leads) us = timeline.led_us > last->us ? timeline.led_us : last->us;
     if (timeline.count >= ENTRIES_MAX)
         raise_whole_since(timeline.ring[(timeline.count + 1) % ENTRIES_MAX].us);
     buf_free(&next->slots);
-    *next = (struct entry){.us = now_us, .version = w->map->version, .slots = slots};
+    *next = (struct entry){.us = us, .version = leads ? w->map->version : 0, .slots = slots};
+    timeline.leads = leads;
     timeline.count++;
 }
 
-/* Tracks when this node copies data or falls behind. A replica that reconnects to its primary
- * was behind, so its history counts only from then on. One that is promoted instead has
- * everything that survived. */
-static void follow_role(void)
+/* Tracks when this node copies data or falls behind. The WAL of a replica has the times at which changes arrived, so its history
+ * counts only from when it last caught up. One that is promoted instead has everything that survived. */
+static void follow_role(struct worker *w)
 {
     static bool was_behind;
     static uint64_t copies_seen;
-    bool copying, replica = role_is_replica();
+    bool copying, replica = role_is_replica(),
+                  is_current = flow_is_current(reactor_mono_ms(&w->shard.reactor));
     uint64_t copies = flow_copies(&copying);
-    bool behind = copying || (replica && (node.role_limits & ROLE_LINK_DOWN));
+    bool behind = copying || (replica && !is_current);
     if (copying)
         note_set(NOTE_COPIED, INT64_MAX);
     else if (copies != copies_seen || note_get(NOTE_COPIED) == INT64_MAX)
-        note_set(NOTE_COPIED, clock_wall_us(&clock_real));
-    if (was_behind && !behind && replica) raise_whole_since(clock_wall_us(&clock_real));
+        note_set(NOTE_COPIED, steady_stamp_now());
+    if (was_behind && !behind && replica) raise_whole_since(steady_stamp_now());
+    if (!replica && is_current && w->map != NULL && w->map->nodes_count > 1)
+        timeline.led_us = steady_stamp(w->shard.reactor.wall_us);
+    timeline.has_lease = !replica && is_current;
     was_behind = behind;
     copies_seen = copies;
 }
@@ -108,7 +144,7 @@ void timeline_follow(struct worker *w)
     static struct {
         _Alignas(64) uint64_t version;
     } seen[SHARDS_MAX];
-    if (w->index == 0 && !node_loading()) follow_role();
+    if (w->index == 0 && !node_loading()) follow_role(w);
     if (likely(seen[w->index].version == w->map_version) || w->map == NULL) return;
     seen[w->index].version = w->map_version;
     (void)pthread_mutex_lock(&timeline.lock);
@@ -122,11 +158,19 @@ void timeline_follow(struct worker *w)
     (void)pthread_mutex_unlock(&timeline.lock);
 }
 
-void timeline_reply(struct reply *r, int64_t since_us)
+void timeline_reply(const struct worker *w, struct reply *r, int64_t since_us)
 {
+    static uint8_t claims[SLOT_COUNT]; /* Guarded by timeline.lock. */
     struct buf text = {.tag = MEM_CLUSTER};
-    if (!config.cluster_enabled) buf_addf(&text, "0 0 0-%u - -\n", SLOT_COUNT - 1);
+    if (!config.cluster_enabled) buf_addf(&text, "0 1 0-%u - -\n", SLOT_COUNT - 1);
     (void)pthread_mutex_lock(&timeline.lock);
+    if (timeline.count == 0 && w->map != NULL &&
+        config.cluster_enabled) { /* It has only the map of its last run. */
+        find_claims(w->map, w->map->nodes[w->map_me].group, false, claims);
+        buf_addf(&text, "0 0 ");
+        describe(claims, &text);
+        buf_add_byte(&text, '\n');
+    }
     for (uint64_t i = timeline.count > ENTRIES_MAX ? timeline.count - ENTRIES_MAX : 0;
          i < timeline.count; i++) {
         const struct entry *e = &timeline.ring[i % ENTRIES_MAX];
@@ -137,6 +181,11 @@ void timeline_reply(struct reply *r, int64_t since_us)
     (void)pthread_mutex_unlock(&timeline.lock);
     reply_bulk(r, buf_bytes(&text));
     buf_free(&text);
+}
+
+int64_t timeline_led_until_us(void)
+{
+    return !config.cluster_enabled || timeline.has_lease ? INT64_MAX : timeline.led_us;
 }
 
 int64_t timeline_whole_since_us(void)

@@ -9,6 +9,7 @@
 #include "node/commands.h"
 #include "node/replication/group/flow.h"
 #include "shard/base/crc.h"
+#include "shard/base/steady.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/log_stream.h"
 
@@ -58,7 +59,7 @@ static void add(struct adding *a, uint8_t key_at, const struct bytes *words, uin
                              .lsn = a->to->lsn + a->to->count++,
                              .txid = u->txid,
                              .parts = u->shards_mask,
-                             .ms = u->wall_ms,
+                             .ms = steady_time_of(u->wall_ms * 1000) / 1000,
                              .argc = count + rest_count,
                              .log = u->log,
                              .slot = u->slot,

@@ -367,7 +367,14 @@ static void describe(const struct conn *c, struct conn_traits *t)
     t->change_feed = cdc_is_subscribed(c);
 }
 
-const struct worker_part cdc_part = {.state_bytes = sizeof(uint32_t),
+static bool init(void)
+{
+    agent_add_flags(cdc_vitals_flags);
+    return true;
+}
+
+const struct worker_part cdc_part = {.init = init,
+                                     .state_bytes = sizeof(uint32_t),
                                      .open = open_part,
                                      .cron = cron,
                                      .conn_closed = conn_closed,

@@ -94,7 +94,8 @@ static const char *advance(struct cdc_job *job, struct group_slot *s)
         return NULL; /* The acknowledgement is late or repeated. */
     /* Save only if real progress was acknowledged. Saving writes a tick, whose acknowledgement
      * would otherwise cause another save, forever. */
-    if (s->snapshot_node != 0 || ticker_lag_ms(s->acked) > 0) (void)ticker_note_change(false);
+    if (s->snapshot_node != 0 || ticker_lag_ms(s->acked) > 0 || s->acked < cdc_group.marks.arrival)
+        (void)ticker_note_change(false);
     s->acked = to->tick;
     s->snapshot_node = 0;
     return NULL;
@@ -315,6 +316,16 @@ static enum progress run_read(const struct cdc_log *log, struct cdc_job *job, ui
     if (place == NULL)
         return end_with(job,
                         slot.born == 0 ? ERR_NOT_NOW : "ERR a stream covers at most 256 groups");
+    cdc_group_lock();
+    uint64_t same = cdc_group_skip_quiet(place->tick);
+    cdc_group_unlock();
+    /* A tick that is not confirmed yet may be lost, so it must not get into a cursor. */
+    if (place->node == 0 && same != place->tick && same > limit && leads && rq->until_tick == 0)
+        return wait_or_fail(job, now_ms);
+    if (place->node == 0 && same != place->tick && same <= limit) {
+        place->tick = same;
+        job->moved = true;
+    }
     if (place->node == 0) return read_intervals(log, job, limit, whole, now_ms);
     job->has_more = true;
     return place == stream_cursor_in_snapshot(&rq->stream) && place->node == rq->node

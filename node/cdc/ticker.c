@@ -4,11 +4,14 @@
 #include "node/cdc/ticker.h"
 
 #include "engines/engines.h"
+#include "node/cdc/cursor.h"
 #include "node/cluster/cluster.h"
 #include "node/config/config.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
+#include "node/persistence/notes.h"
 #include "node/replication/group/flow.h"
+#include "shard/base/steady.h"
 #include "shard/exec/tap.h"
 
 #define TICK_MS 20u
@@ -18,6 +21,8 @@
 static struct watcher {
     _Alignas(64) struct shard_tap tap;
     atomic_bool written;
+    atomic_bool
+        has_tick; /* A tick has passed the tap, so `written` tells of all writes since the last one. */
 } watchers[SHARDS_MAX];
 
 static struct {
@@ -29,13 +34,15 @@ static struct {
     uint64_t confirmed_oldest;
     uint64_t written_time;       /* Time of the last tick that had writes before it. */
     uint64_t calm_from, calm_to; /* The last long idle period between two ticks with writes. */
+    uint64_t
+        copied_tick; /* The last tick when this node's last copy ended. Its WAL lacks the changes up to the next. */
     bool changed, urgent;
     uint32_t after_group, after_ticks; /* So many of the next ticks name that source. */
     uint64_t after_time;
     /* Worker 0 uses these fields. */
     struct timer timer;
     bool asked, tapped;
-    uint64_t office, made_ms, saved_ms;
+    uint64_t office, made_ms, saved_ms, map_version, copies;
     struct {
         uint64_t ticket, time, oldest, ends[SHARDS_MAX];
     } awaited, newest;
@@ -105,11 +112,33 @@ uint64_t ticker_oldest_needed(void)
 
 uint64_t ticker_lag_ms(uint64_t acked)
 {
-    uint64_t now_us = (uint64_t)clock_wall_us(&clock_real);
+    uint64_t now_us = (uint64_t)steady_stamp_now();
+    acked = cdc_group_skip_quiet(acked);
     uint64_t since = acked >= ticker.calm_from && acked < ticker.calm_to ? ticker.calm_to : acked;
     return acked == 0 || acked >= ticker.written_time ? 0
            : now_us > since                           ? (now_us - since) / 1000 + 1
                                                       : 1;
+}
+
+uint32_t cdc_vitals_flags(const struct topo_id *me)
+{
+    uint32_t flags = 0;
+    if (cdc_group.any_count == 0) return 0;
+    cdc_group_lock();
+    EACH_GROUP_SLOT (s) {
+        if (s->broken) continue;
+        flags |= VITALS_HAS_FEEDS;
+        if (s->snapshot_node == stream_number(me)) flags |= VITALS_HOLDS_SNAPSHOT;
+        if (s->acked == 0) continue;
+        if (ticker_lag_ms(s->acked) > 0) flags |= VITALS_UNREAD;
+        if (s->of_cluster && s->acked < cdc_group.marks.arrival) flags |= VITALS_UNREAD_ARRIVAL;
+        if (cdc_group_skip_quiet(s->acked) <= ticker.copied_tick || !ticker.active ||
+            !ticker_knows_slots())
+            flags |= VITALS_LACKS_UNREAD;
+    }
+    if (ticker_leads() && flags != 0 && (ticker.term == 0 || is_written())) flags |= VITALS_UNREAD;
+    cdc_group_unlock();
+    return flags;
 }
 
 /* ---- Writing one tick. */
@@ -117,10 +146,13 @@ uint64_t ticker_lag_ms(uint64_t acked)
 static void on_record(struct shard_tap *t, const struct journal_head *head, bool joined,
                       const struct bytes *args, uint32_t argc)
 {
+    struct watcher *w = container_of(t, struct watcher, tap);
     (void)joined, (void)args, (void)argc;
-    if (head->engine == 0)
-        atomic_store_explicit(&container_of(t, struct watcher, tap)->written, true,
-                              memory_order_relaxed);
+    if (head->engine == 0 && head->opcode != OP_TX)
+        atomic_store_explicit(&w->written, true, memory_order_relaxed);
+    if (head->engine != ENGINE_ID(cdc) || head->opcode != CDC_TICK) return;
+    w->written = false;
+    w->has_tick = true;
 }
 
 static void tap_shards(bool on)
@@ -128,10 +160,40 @@ static void tap_shards(bool on)
     for (uint32_t i = 0; i < node.shards; i++) {
         watchers[i].tap.record = on_record;
         watchers[i].written = false;
+        if (on != ticker.tapped) watchers[i].has_tick = false;
         if (on != ticker.tapped)
             (on ? shard_tap_add : shard_tap_remove)(&node.workers[i]->shard, &watchers[i].tap);
     }
     ticker.tapped = on;
+}
+
+/* A replica watches too, so that it knows at its promotion whether anything has changed since the last tick. */
+static void tap_replica(struct worker *w)
+{
+    ticker.asked = false;
+    if (!barrier_begin(w)) return;
+    tap_shards(cdc_group.any_count > 0);
+    barrier_end();
+}
+
+static bool is_quiet(void)
+{
+    bool quiet = ticker.tapped && !is_written() && ticker.after_time == 0 &&
+                 (ticker.term != 0 || cdc_group.last.time > ticker.copied_tick);
+
+    for (uint32_t i = 0; i < node.shards; i++)
+        quiet &= watchers[i].has_tick;
+    return quiet;
+}
+
+/* The marks are logged with the state, so a quiet tick always logs that. */
+static void move_marks(bool quiet)
+{
+    struct cdc_marks *m = &cdc_group.marks;
+    if (quiet && m->quiet_to != cdc_group.last.previous) m->quiet_from = cdc_group.last.previous;
+    if (quiet) m->quiet_to = cdc_group.last.time;
+    if (cdc_group.last.after_time != 0) m->arrival = cdc_group.last.time;
+    ticker.changed |= quiet || cdc_group.last.after_time != 0;
 }
 
 static void add_hash_slots(const struct worker *w, struct buf *out)
@@ -155,7 +217,8 @@ static void begin_slot(const struct worker *w, struct group_slot *s, uint64_t ti
 /* Advances the group's state to a new tick and returns it. The caller holds cdc_group_lock(). */
 static struct cdc_tick next_tick(const struct worker *w, struct buf *state)
 {
-    uint64_t now_us = (uint64_t)clock_wall_us(&clock_real), last = cdc_group.last.time;
+    uint64_t now_us = (uint64_t)steady_stamp_now(), last = cdc_group.last.time;
+    bool quiet = is_quiet();
     if (ticker.term == 0 || is_written()) {
         uint64_t time = now_us > last ? now_us : last + 1;
         if (ticker.term != 0 && time > ticker.written_time + SAVE_MS * UINT64_C(1000)) {
@@ -175,6 +238,7 @@ static struct cdc_tick next_tick(const struct worker *w, struct buf *state)
                                        .term = ticker.term,
                                        .after_time = ticker.after_time,
                                        .after_group = ticker.after_group};
+    move_marks(quiet);
     EACH_GROUP_SLOT (s) {
         if (s->born == 0) begin_slot(w, s, cdc_group.last.time);
     }
@@ -252,6 +316,21 @@ static void follow_office(void)
     ticker.confirmed_oldest = ticker.written_time = 0;
 }
 
+/* A new replica gets a tick at once, even in a quiet group, so that its WAL can continue the stream. */
+static void follow_members(const struct worker *w)
+{
+    bool copying;
+    uint64_t copies = flow_copies(&copying);
+    if (copying || copies != ticker.copies) ticker.copied_tick = cdc_group.last.time;
+    if (!copying && copies != ticker.copies)
+        note_set(NOTE_COPIED_TICK, (int64_t)ticker.copied_tick);
+    if (!copying) ticker.copies = copies;
+    if (ticker.copied_tick == 0) ticker.copied_tick = (uint64_t)note_get(NOTE_COPIED_TICK);
+    if (ticker.map_version != w->map->version && ticker.office != 0 && cdc_group.slots_count > 0)
+        ticker.urgent = true;
+    ticker.map_version = w->map->version;
+}
+
 static void confirm(void)
 {
     while (ticker.newest.ticket > ticker.confirmed) {
@@ -283,6 +362,7 @@ void ticker_pass(struct worker *w)
     if (node_loading() || w->map == NULL) return;
     cdc_group_lock();
     follow_office();
+    follow_members(w);
     confirm();
     bool has_slots = cdc_group.slots_count > 0, waits = ticker.newest.ticket > ticker.confirmed;
     bool due =
@@ -293,6 +373,9 @@ void ticker_pass(struct worker *w)
     if (due && !ticker.asked && ticker.office != 0 && may_tick(w)) {
         ticker.asked = true;
         worker_later(w, tick_now);
+    } else if (ticker.office == 0 && ticker.tapped != has_slots && !ticker.asked) {
+        ticker.asked = true;
+        worker_later(w, tap_replica);
     }
     uint64_t next_ms =
         ticker.made_ms + TICK_MS > now_ms ? ticker.made_ms + TICK_MS - now_ms : TICK_MS;

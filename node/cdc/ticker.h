@@ -8,11 +8,15 @@
 #define MOON_NODE_CDC_TICKER_H
 
 #include "engines/cdc/group.h"
+#include "node/agent/flags.h"
 #include "node/worker.h"
 
 /* Worker 0 calls this at the end of each event-loop iteration, in cluster mode. */
 void ticker_pass(struct worker *w);
 bool ticker_has_news(const struct worker *w);
+
+/* Returns what the agent must know to keep unread changes, as enum vitals_flag. Any thread may call it. */
+agent_flags_of cdc_vitals_flags;
 
 /* ---- Any thread may call these under cdc_group_lock(). A ticket identifies a past or future
  * tick. */

@@ -58,6 +58,21 @@ static int exit_of(enum rc rc)
     return rc == RC_CORRUPT ? LOG_CHECK_DAMAGED : LOG_CHECK_FAILED;
 }
 
+enum rc log_copy_stamp_of(const char *dir, int64_t *us, struct buf *why)
+{
+    notes_load(dir);
+    int64_t since_us = note_get(NOTE_LEAD_SINCE) - note_get(NOTE_LEAD);
+    if (*us < since_us) {
+        buf_addf(why,
+                 "the node's clock was set back before %s, so an earlier time is ambiguous: choose "
+                 "a later one, or make a backup and use `moonctl restore --at`",
+                 time_text_of(since_us + 999).text);
+        return RC_INVALID;
+    }
+    *us += note_get(NOTE_LEAD);
+    return RC_OK;
+}
+
 enum rc log_copy_checked(const struct journal_copy *c, struct io *io, struct journal_copied *out,
                          struct buf *why)
 {
@@ -99,14 +114,22 @@ int log_copy_run(struct io *io)
     buf_init(&why, MEM_NODE);
     node.shards = 1; /* Any value works: a node started on the copy may use any number of shards. */
     p.told_ns = p.begun_ns;
-    enum rc rc = log_copy_checked(&c, io, &done, &why);
+    enum rc rc = RC_OK;
+    bool is_now = strcmp(config.copy_log[2], "now") == 0;
+    notes_load(c.source);
+    if (is_now) c.until_us = clock_wall_us(&clock_real) + note_get(NOTE_LEAD);
+    if (until_us != 0) rc = log_copy_stamp_of(c.source, &c.until_us, &why);
+    if (rc == RC_OK) rc = log_copy_checked(&c, io, &done, &why);
     if (p.terminal && p.told) (void)fputc('\n', stderr);
     if (rc != RC_OK)
         (void)fprintf(stderr, "moon: %s%s%.*s\n", why.len > 0 ? "" : rc_text(rc),
                       why.len > 0 ? "" : "\n", (int)why.len,
                       why.len > 0 ? (const char *)why.data : "");
     else if (c.target == NULL)
-        (void)printf("%" PRId64 "\n", done.from_us);
+        (void)printf(
+            "%" PRId64 "\n",
+            (done.from_us > note_get(NOTE_LEAD_SINCE) ? done.from_us : note_get(NOTE_LEAD_SINCE)) -
+                note_get(NOTE_LEAD));
     else
         (void)printf("%.1f MB copied and checked, %.1f MB of them shared with %s\n",
                      (double)done.bytes / 1e6, (double)done.shared_bytes / 1e6,

@@ -14,5 +14,7 @@ int log_copy_run(struct io *io);
  * node. */
 MUST_CHECK enum rc log_copy_checked(const struct journal_copy *c, struct io *io,
                                     struct journal_copied *out, struct buf *why);
+/* Turns a time into the stamp that it has in the WAL of that data directory. */
+MUST_CHECK enum rc log_copy_stamp_of(const char *dir, int64_t *us, struct buf *why);
 
 #endif

@@ -7,6 +7,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/log.h"
+#include "shard/base/steady.h"
 #include "shard/journal/checkpoint.h"
 #include "shard/journal/follow.h"
 #include "shard/journal/journal_priv.h"
@@ -133,7 +134,9 @@ bool journal__is_kept(struct journal_set *set, const struct journal__name *name)
     struct stat st;
     if (set->opts.keep_s == 0 || journal__find_log(&set->history, name) == NULL) return false;
     journal__file_path(path, set->dir, *name);
-    int64_t now_s = clock_wall_us(set->opts.clock) / 1000000;
+    int64_t now_s =
+        steady_cautious(clock_wall_us(set->opts.clock), (int64_t)set->opts.keep_s * 1000000) /
+        1000000;
     return stat(path, &st) == 0 && now_s - st.st_mtime < set->opts.keep_s;
 }
 

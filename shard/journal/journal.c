@@ -8,6 +8,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/log.h"
+#include "shard/base/steady.h"
 #include "shard/journal/checkpoint.h"
 #include "shard/journal/writer_priv.h"
 
@@ -83,6 +84,7 @@ struct journal *journal__new(struct journal_set *set, const struct journal__gene
     j->logs = g->logs;
     j->seed = journal_seed(set->manifest.cluster_id, set->manifest.node_id, g->number, j->log);
     j->hlc_us = set->hlc_us;
+    steady_reach(set->hlc_us);
     j->dir_fd = -1;
     j->retired_tail = &j->retired;
     j->ready_tail = &j->ready;
@@ -145,7 +147,7 @@ void journal_end_iteration(struct journal *j, int64_t wall_us)
 {
     assert(!j->in_group);
     if (journal__lsn(j) != j->sealed) {
-        journal__seal(j, wall_us);
+        journal__seal(j, steady_stamp(wall_us));
         journal__flush(j);
     }
     journal__chunks_trim(j);

@@ -18,6 +18,11 @@ struct lease {
     struct log_hold hold;
 };
 
+static int64_t mono_us(const struct journal_set *set)
+{
+    return (int64_t)(clock_mono_ns(set->opts.clock) / 1000);
+}
+
 static struct lease *leases_of(const struct journal_set *set, size_t *count_out)
 {
     *count_out = set->leases.len / sizeof(struct lease);
@@ -29,7 +34,7 @@ const struct log_hold *journal__next_lease(const struct journal_set *set, size_t
     size_t count;
     const struct lease *all = leases_of(set, &count);
     while (*at < count)
-        if (all[(*at)++].until_us > clock_wall_us(set->opts.clock)) return &all[*at - 1].hold;
+        if (all[(*at)++].until_us > mono_us(set)) return &all[*at - 1].hold;
     return NULL;
 }
 
@@ -47,7 +52,7 @@ static struct log_hold origin_of(const struct journal_set *set)
 bool journal_lease(struct journal_set *set, uint64_t token, uint32_t seconds,
                    const struct log_hold *from)
 {
-    int64_t now_us = clock_wall_us(set->opts.clock);
+    int64_t now_us = mono_us(set);
     size_t count, kept = 0;
     journal__lock(set);
     struct lease *all = leases_of(set, &count), own = {.token = token, .hold = origin_of(set)};
@@ -120,6 +125,11 @@ enum rc journal_read_frames(struct journal_set *set, struct io *io, const struct
 int64_t journal_newest_us(const struct journal *j)
 {
     return j->hlc_us;
+}
+
+int64_t journal_recovered_us(const struct journal *j)
+{
+    return j->set->hlc_us;
 }
 
 /* ---- Verifying frames and building segments, on the receiver's side. */

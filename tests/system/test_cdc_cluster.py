@@ -338,3 +338,35 @@ def test_a_copy_is_equal_after_fifty_failovers_and_moves(seed):
                 assert consumer.error is None, (turn, consumer.error)
             with writer.at_rest():
                 consumer.is_equal_to(cluster)
+
+
+def test_the_agent_keeps_a_drained_node_until_its_changes_are_read():
+    with start_cluster(2, 0, **OPTIONS) as cluster, Anywhere(cluster.nodes) as client, Consumer(cluster.nodes) as consumer:
+        first = cluster.nodes[0]
+        first.call("CDC.SLOT", "CREATE", "copy", "0", "CLUSTER")
+        consumer.is_equal_to(cluster)
+        for key in "abcdef":
+            client.call("RPUSH", key, 1)
+        done("cluster", "set", "--primaries", 1, "--replicas", 1, "--yes", "-p", first.port)
+        soon(lambda: "until the changes in its WAL are read" in str(first.call("CLUSTER", "AGENT", "PROBLEMS")))
+        consumer.is_equal_to(cluster)
+        soon(lambda: any("slave" in line.flags for line in first.view().values()))
+        client.call("RPUSH", "a", 2)
+        consumer.cursor = "@copy"
+        consumer.is_equal_to(cluster)
+
+
+def test_a_consumer_that_has_read_everything_outlasts_all_members():
+    with start_cluster(1, 0, shards=2, **OPTIONS) as cluster, Consumer(cluster.nodes) as consumer:
+        old = cluster.nodes[0]
+        old.call("CDC.SLOT", "CREATE", "copy", "0", "CLUSTER")
+        old.call("RPUSH", "list", 1)
+        consumer.is_equal_to(cluster)
+        cluster.add()  # It keeps its vote.
+        for _ in range(2):
+            new = cluster.add(old)
+            fail_over([old, new])
+            soon(lambda old=old: not old.error("CLUSTER", "REPLICATE", cluster.nodes[1].id))
+            old = serving([new])
+        old.call("RPUSH", "list", 2)
+        consumer.is_equal_to(cluster)

@@ -144,6 +144,16 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The log of {{ $labels.instance }} is no longer archived. See the output of `moonctl backup run`."
+      - alert: MoonArchiveGap
+        expr: moon_backup_archive_gap_age_seconds >= 0 and moon_backup_archive_gap_age_seconds < 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "The archive of {{ $labels.instance }} has a gap, whose moments cannot be restored. See the output of `moonctl backup run`."
+      - alert: MoonBackupUnproven
+        expr: moon_backup_proof_failed == 1 or moon_backup_proven_age_seconds > 3 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The trial restore of {{ $labels.instance }} has failed or is overdue. See the output of `moonctl backup run`."
       - alert: MoonChangeSlotBroken
         expr: moon_cdc_slots_broken > 0
         labels: {severity: warning}

@@ -211,6 +211,7 @@ static int64_t check_time(const struct engine_state *e, const struct definition 
                       "RETAIN milliseconds before SCHEMA");
         return 0;
     }
+    if (temporal_is_ambiguous(shard_of(e), *at_ms, why)) return 0;
     int64_t horizon_ms = temporal_index_horizon(shard_of(e), def->db, def->name);
     int64_t now_ms = temporal_now_ms(shard_of(e));
     if (*at_ms > now_ms) *at_ms = now_ms;

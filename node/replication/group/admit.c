@@ -146,6 +146,15 @@ static bool is_fresh(uint64_t max_lag_ms, uint64_t now_ms)
     return fresh;
 }
 
+/* In the modes that wait for replicas, no write is acknowledged without one of them until it has lagged for a whole lease. */
+bool flow_is_current(uint64_t now_ms)
+{
+    if (flows.orders.role == GROUP_PRIMARY) return flow__has_lease();
+    return is_fresh(UINT64_C(3) * FLOW_TICK_MS, now_ms) ||
+           (flows.orders.mode != TOPO_ASYNC &&
+            is_fresh(cluster_group_settings_copy().lease_ms * 3 / 4, now_ms));
+}
+
 static bool replica_admits(struct conn *c, const struct request *rq, const struct access *a)
 {
     struct flow_client *fc = c->part[CONN_PART(flow)];

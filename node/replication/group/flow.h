@@ -60,6 +60,10 @@ size_t flow_commit_wait(struct conn *c, size_t ready);
  * one is in progress. */
 uint64_t flow_copies(bool *copying_out);
 
+/* Returns true if this node's data is its group's at this moment: it holds the primary's lease, or has everything that its primary
+ * had written a moment ago. Call it on worker 0. */
+bool flow_is_current(uint64_t now_ms);
+
 /* ---- Functions for change data capture, which logs position markers (node/cdc/ticker.h). */
 
 /* Returns a number that identifies this node's current tenure as primary, or 0 if it is not the

@@ -1,0 +1,27 @@
+/* cli/backup/proof.h: trial restores. Each primary gives its number of keys and checksums of a sample, as of one stamp. A child
+ * process then restores each part from the store up to that stamp and compares, while the archive goes on. */
+#ifndef MOON_CLI_BACKUP_PROOF_H
+#define MOON_CLI_BACKUP_PROOF_H
+
+#include <sys/types.h>
+
+#include "cli/backup/source.h"
+
+struct proof {
+    double every_s, due_s;
+    const char *work_dir;
+    struct buf samples;
+    pid_t child; /* 0 if none runs */
+    char backup[256];
+    bool has_asked; /* It has looked when the last proof was. */
+};
+void proof_init(struct proof *p, double every_s, const char *work_dir);
+void proof_free(struct proof *p);
+/* Returns true if a proof is due and the samples were taken. proof_start() follows once the archive has passed them. */
+bool proof_sample(struct proof *p, struct sources *sources, const struct manifest *tips);
+void proof_start(struct proof *p, const char *url, const char *backup);
+/* Reports a proof that has ended to the members. Returns true if it has failed; the backup is then marked. */
+bool proof_collect(struct proof *p, struct sources *sources, struct store *store);
+void proof_stop(struct proof *p); /* The proof is then due again. */
+
+#endif

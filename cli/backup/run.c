@@ -1,0 +1,225 @@
+/* moonctl backup run: makes backups on a schedule, archives the WAL between them (archive.h), and has them proven (proof.h). When a
+ * group has another primary, a new backup is made at once. Every member keeps its WAL from before the last piece, so that backup
+ * reaches back to where the archive ends. A failure is said, and tried again. */
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "cli/backup/archive.h"
+#include "cli/backup/create.h"
+#include "cli/backup/proof.h"
+#include "shard/base/time_text.h"
+#include "shard/base/xxh3.h"
+
+#define RETRY_S_MAX 30.0
+#define LOOK_S 3600.0 /* The store is searched for other backups at least so often. */
+
+struct runner {
+    const struct schedule *schedule;
+    struct peer *node;
+    struct archive archive;
+    struct sources sources;
+    struct buf seeds;
+    uint64_t token; /* The archive's leases have it, and those of `held` the next two. */
+    /* The members' WALs as they were in two rounds. `good` is that of the last whole round. */
+    struct manifest held[2];
+    uint32_t good;
+    int64_t epoch_us, next_epoch_us; /* of the archive's time, and of the agreed one */
+    int64_t backups;
+    double looked_s;
+    bool must_resume, has_said_wait;
+    struct proof proof;
+};
+
+/* ---- a round */
+
+/* Returns the number of backups that the members have been told of. A member that is copying is left out. */
+static int64_t hold_members(struct runner *r, uint32_t which)
+{
+    struct sources leasing = {.token = r->token + 1 + which, .clocks = r->sources.clocks};
+    int64_t backups = 0;
+    manifest_free(&r->held[which]);
+    EACH_MEMBER (m, &r->sources.members) {
+        struct source s = {.member = m};
+        if (m->failed || member_peer(m)->failure != CLI_OK) continue;
+        if (m->primary_id[0] != 0 &&
+            PEER_TRY(m->peer, "BACKUP.STATE", "9000000000000000000")->type == RESP_ERROR)
+            continue;
+        source_hold(&leasing, &s, 0, NULL);
+        source_hold(&leasing, &s, SOURCE_LEASE_S, NULL);
+        struct part *p = manifest_add_part(&r->held[which]);
+        source_ask(&leasing, &s, INT64_MAX, p);
+        if (m->peer->failure != CLI_OK) snprintf(p->node, sizeof p->node, "none");
+        if (s.backups > backups) backups = s.backups;
+    }
+    return backups;
+}
+
+/* The archive must continue the last backup, because that is the one which a restore takes and a prune keeps. Returns ROUND_WHOLE
+ * if it does, ROUND_WAITS if another has come, and ROUND_ENDS if its own is gone. */
+static enum round look_for_others(struct runner *r, int64_t backups)
+{
+    struct repository *repository = r->archive.repository;
+    bool is_there = false;
+    if (backups == r->backups && cli_now_s() < r->looked_s + LOOK_S) return ROUND_WHOLE;
+    if (repository_read(repository) != CLI_OK) return ROUND_FAILED;
+    EACH_IN (const struct backup, b, &repository->backups) {
+        is_there |= b->kind == BACKUP_WHOLE && strcmp(b->name, r->archive.name) == 0;
+    }
+    if (!is_there) return ROUND_ENDS;
+    if (strcmp(repository_newest(repository)->name, r->archive.name) != 0) return ROUND_WAITS;
+    r->backups = backups;
+    r->looked_s = cli_now_s();
+    return ROUND_WHOLE;
+}
+
+/* When the agreed time steps, the archive ends by the time that it had, and the next backup begins with the new one. */
+static bool time_has_stepped(struct runner *r)
+{
+    int64_t known_us = r->epoch_us;
+    bool has_stepped = llabs(r->sources.clocks.epoch_us - known_us) >= CLOCKS_AGREE_US;
+    if (has_stepped)
+        r->sources.clocks.epoch_us = known_us;
+    else
+        r->epoch_us = r->sources.clocks.epoch_us;
+    return has_stepped;
+}
+
+static void say_wait(struct runner *r, enum round result)
+{
+    if (result == ROUND_WAITS && !r->has_said_wait && sources_check(&r->sources) == CLI_OK)
+        fprintf(stderr, "a group has no primary that serves; the others are archived meanwhile\n");
+    r->has_said_wait = result == ROUND_WAITS;
+}
+
+static enum round archive(struct runner *r, bool is_last)
+{
+    struct archive *a = &r->archive;
+    bool has_stepped = time_has_stepped(r);
+    enum round others = look_for_others(r, hold_members(r, !r->good));
+    if (others == ROUND_FAILED || others == ROUND_ENDS) return others;
+    if (clocks_now_us(&r->sources.clocks) + CLOCKS_AGREE_US < a->tips.until_us) return ROUND_ENDS;
+    bool is_due =
+        has_stepped || others != ROUND_WHOLE ||
+        (double)(clocks_now_us(&r->sources.clocks) - a->backup_us) >= r->schedule->every_s * 1e6;
+    bool proves = !is_last && !is_due && proof_sample(&r->proof, &r->sources, &a->tips);
+    enum round result =
+        archive_round(a, &r->sources, &r->held[!r->good], is_last || is_due || proves);
+    say_wait(r, result);
+    if (result != ROUND_WHOLE) return result;
+    r->good = !r->good;
+    sources_note(&r->sources, a->backup_us, a->tips.until_us);
+    if (proves) proof_start(&r->proof, a->repository->store.root, a->name);
+    bool is_disproven = proof_collect(&r->proof, &r->sources, &a->repository->store);
+    return !is_last && (is_due || is_disproven) ? ROUND_ENDS : ROUND_WHOLE;
+}
+
+/* ---- the next backup */
+
+static void tell_gap(struct runner *r, const struct manifest *before)
+{
+    const struct manifest *after = &r->archive.tips;
+    int64_t gap_us =
+        before->parts.len > 0 && before->era == after->era ? archive_find_gap(before, after) : 0;
+    if (gap_us == 0) return;
+    fprintf(stderr, "THE ARCHIVE HAS A GAP: moments between %s and %s may not be restorable\n",
+            time_text_of(gap_us).text, time_text_of(after->until_us).text);
+    sources_open(&r->sources, r->node, r->token, r->epoch_us);
+    sources_note_event(&r->sources, "GAP");
+    sources_close(&r->sources);
+}
+
+static enum cli_exit begin_backup(struct runner *r)
+{
+    const struct schedule *s = r->schedule;
+    struct repository *repository = r->archive.repository;
+    struct create_options options = s->create;
+    options.from_primaries = true;
+    options.token = r->token + 1 + r->good;
+    options.held = &r->held[r->good];
+    options.epoch_us = r->next_epoch_us;
+    enum cli_exit code = repository_read(repository);
+    if (code == CLI_OK) code = backup_create(repository, r->node, &options);
+    (void)fflush(stdout);
+    if (code == CLI_NOT_FOUND) manifest_free(&r->held[r->good]); /* What it names is gone. */
+    if (code != CLI_OK) return code;
+    struct manifest before = r->archive.tips;
+    manifest_init(&r->archive.tips);
+    r->epoch_us = r->next_epoch_us;
+    code = archive_resume(&r->archive);
+    r->must_resume = code != CLI_OK;
+    if (code == CLI_OK) tell_gap(r, &before);
+    manifest_free(&before);
+    /* A failure has been reported. A trial restore may be reading the backup before this one. */
+    if (code == CLI_OK && (s->keep.seconds > 0 || s->keep.count > 0)) {
+        proof_stop(&r->proof);
+        (void)repository_prune(repository, &s->keep);
+    }
+    return code;
+}
+
+/* ---- the schedule */
+
+static enum cli_exit turn(struct runner *r, bool is_last)
+{
+    enum cli_exit code = r->must_resume ? archive_resume(&r->archive) : CLI_OK;
+    if (code != CLI_OK) return code;
+    sources_open(&r->sources, r->node, r->token, r->epoch_us);
+    r->sources.max_rate = (double)r->schedule->create.max_rate;
+    r->next_epoch_us = r->sources.clocks.epoch_us;
+    if (r->epoch_us == 0) r->epoch_us = r->next_epoch_us;
+    code = peer_check(r->node);
+    if (code == CLI_OK) seeds_remember(&r->seeds, &r->sources.members);
+    enum round result = code != CLI_OK            ? ROUND_WAITS
+                        : r->archive.name[0] != 0 ? archive(r, is_last)
+                                                  : ROUND_ENDS;
+    if (result == ROUND_ENDS && r->held[r->good].parts.len == 0) (void)hold_members(r, r->good);
+    sources_close(&r->sources);
+    r->must_resume = result == ROUND_FAILED;
+    if (result != ROUND_ENDS) return result == ROUND_WHOLE ? CLI_OK : CLI_FAILED;
+    if (is_last)
+        return cli_fail(CLI_FAILED, "The next run makes a new backup.",
+                        "backup: stopped while the WAL could not be archived");
+    code = peer_connect(r->node) ? begin_backup(r) : peer_check(r->node);
+    return code;
+}
+
+static void wait_for(double seconds)
+{
+    for (double end_s = cli_now_s() + seconds; !cli_interrupted && cli_now_s() < end_s;)
+        cli_sleep(end_s - cli_now_s() < 0.1 ? end_s - cli_now_s() : 0.1);
+}
+
+enum cli_exit backup_run(struct repository *repository, struct peer *node, const struct schedule *s)
+{
+    /* The next run takes the leases over. */
+    struct runner r = {.schedule = s,
+                       .node = node,
+                       .seeds.tag = MEM_CONN,
+                       .token = (xxh3(bytes_of(repository->store.root)) >> 2) | 1,
+                       .must_resume = true,
+                       .looked_s = cli_now_s()};
+    const struct target given = node->target;
+    double pause_s = s->interval_s;
+    archive_init(&r.archive, repository);
+    manifest_init(&r.held[0]);
+    manifest_init(&r.held[1]);
+    proof_init(&r.proof, s->prove_every_s, s->work_dir);
+    cli_catch_stop();
+    enum cli_exit code = turn(&r, false);
+    for (bool stops = code != CLI_OK && !r.has_said_wait; !stops;) {
+        /* While a primary is lost the cluster is watched closely, because its successor's WAL is the only copy of its last writes. */
+        if (code == CLI_OK || r.has_said_wait)
+            pause_s = code != CLI_OK && s->interval_s > 1 ? 1 : s->interval_s;
+        wait_for(pause_s);
+        if (pause_s < RETRY_S_MAX) pause_s *= 1.25;
+        stops = atomic_exchange(&cli_interrupted, false); /* One more piece is written then. */
+        code = seeds_connect(&r.seeds, node, &given) ? turn(&r, stops) : peer_check(node);
+    }
+    proof_stop(&r.proof);
+    proof_free(&r.proof);
+    archive_free(&r.archive);
+    manifest_free(&r.held[0]);
+    manifest_free(&r.held[1]);
+    buf_free(&r.seeds);
+    return code;
+}

@@ -1,0 +1,28 @@
+/* cli/backup/target.h: the node or cluster that a restore writes into, through its failovers, slot moves and restarts. Its members
+ * carry a mark while the restore is unfinished. The mark holds back their agent, and lets the same restore go on after a kill. */
+#ifndef MOON_CLI_BACKUP_TARGET_H
+#define MOON_CLI_BACKUP_TARGET_H
+
+#include "cli/copy/sink.h"
+
+#define MARK_HAS_RULES                                                                             \
+    1u /* a bit of the mark: the target's retention rules are the restore's own */
+
+struct restore_target {
+    struct sink *sink; /* restore_target_reopen() replaces it. */
+    const struct peer *given;
+    struct buf seeds;
+    uint64_t mark;
+    double marked_s; /* 0: there is no mark yet */
+    uint32_t reopened;
+};
+/* `mark` tells this restore from others. Returns true if the target has it already; its bits are then taken over. */
+bool restore_target_open(struct restore_target *t, const struct peer *given, uint64_t mark);
+void restore_target_close(struct restore_target *t);
+void restore_target_mark(struct restore_target *t);
+void restore_target_renew(void *target); /* Renews the mark if that is due. */
+void restore_target_unmark(struct restore_target *t);
+/* Returns true if the sink's failure was a passing one, and the target can be written again. */
+bool restore_target_reopen(struct restore_target *t);
+
+#endif

@@ -1,0 +1,315 @@
+"""The archive and restores on a bad day: wrong clocks, lost primaries, kills; and trial restores."""
+import datetime
+import glob
+import os
+import shutil
+import signal
+import time
+
+import pytest
+
+from moonlib.clocks import DAY, HOUR, fixture_new_clock  # noqa: F401 (a fixture)
+from moonlib.cluster import soon, start_cluster
+from moonlib.contents import contents
+from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, call, ctl, done, everything, now
+from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
+from moonlib.psync import info
+from moonlib.resp import ReplyError
+from moonlib.server import ROOT, start_moon
+from test_cdc_cluster import checkpoint
+from test_restore import age, await_archive, create, define, definitions_of, fill, listed, restore
+
+
+def running(tmp_path, node, *more, env=None):
+    return Running(tmp_path / "run.log", "backup", "run", tmp_path / "b", "--interval", "50ms", *more, "-p", node.port, env=env)
+
+
+def value_at(url, target, *more):
+    restore(url, target, "--replace", *more)
+    return call(target, "GET", "k")
+
+
+def shifted(moment, seconds):
+    return (datetime.datetime.fromisoformat(moment) + datetime.timedelta(seconds=seconds)).isoformat()
+
+
+# ---- clocks
+
+
+@pytest.mark.parametrize("whose", ["node", "moonctl"])
+def test_one_wrong_clock_mislabels_nothing(whose, new_clock, tmp_path):
+    clock, url, moments = new_clock(), tmp_path / "b", []
+    with start_moon(shards=2, prefix=clock.prefix if whose == "node" else (), **OPTIONS) as node, start_moon() as target:
+        with running(tmp_path, node, "--keep", "1h", env=clock.env if whose == "moonctl" else None) as run:
+            await_archive(url, now())
+            for i, seconds in enumerate((-HOUR, 30 * DAY, 0)):
+                call(node, "SET", "k", f"before {i}")
+                clock.set(seconds)
+                call(node, "SET", "k", i)
+                time.sleep(0.01)
+                moments.append(now())
+                time.sleep(0.01)
+                call(node, "SET", "k", "later")
+                await_archive(url, now())
+            assert run.stop() == 0
+        assert [value_at(url, target, "--at", moment) for moment in moments] == [b"0", b"1", b"2"]
+        assert value_at(url, target) == b"later" and len(listed(url)) == 1 and age(node, "backup_archive_age_seconds") < 600
+
+
+def test_a_time_that_all_clocks_showed_twice_is_refused_with_the_choices(new_clock, tmp_path):
+    clock, url = new_clock(), tmp_path / "b"
+    with start_moon(prefix=clock.prefix, **OPTIONS) as node, start_moon() as target:
+        with running(tmp_path, node, env=clock.env) as run:
+            call(node, "SET", "k", "first")
+            await_archive(url, now())
+            twice = now()
+            await_archive(url, shifted(twice, 1.5))
+            clock.set(-3)
+            soon(lambda: len(listed(url)) == 2)
+            call(node, "SET", "k", "second")
+            twice = max(twice, shifted(now(), -3))
+            soon(lambda: listed(url)[1]["until"][:23] > twice[:23])
+            assert run.stop() == 0
+        code, _, err = ctl("restore", url, "--at", twice, "-p", target.port)
+        if twice[:23] < listed(url)[0]["until"][:23]:  # On a very slow machine the second time round begins too late for that.
+            assert code == 5 and "ambiguous" in err
+            assert [value_at(path, target, "--at", twice) for path in err.split()[-2:] if path.startswith(str(url))] == [b"first", b"second"]
+        assert value_at(url, target) == b"second"
+
+
+def test_a_clock_that_leaps_makes_no_backup_old_or_new(new_clock, tmp_path):
+    clock, url, data = new_clock(), tmp_path / "b", tmp_path / "data"
+    data.mkdir()
+    with start_moon(prefix=clock.prefix, folder=str(data), **OPTIONS) as node, start_moon() as target:
+        call(node, "SET", "k", "early")
+        early = now()
+        made = [create(url, node), create(url, node)]
+        clock.set(365 * DAY)
+        made.append(create(url, node, "--keep", "7d", env=clock.env))
+        assert len(listed(url)) == 3
+        code, _, err = ctl("restore", create(tmp_path / "other", node)[:-26], "--at", shifted(early, 365 * DAY), "-p", target.port)
+        assert code == 5 and "ambiguous" in err and "as it is now" in err
+        clock.set(0)
+        call(node, "SET", "k", "late")
+        late = now()
+        call(node, "SET", "k", "last")
+        made.append(create(url, node, "--keep-last", 1))
+        assert glob.glob(f"{url}/*") == made[-1:]
+        assert [value_at(url, target, "--at", moment) for moment in (early, late)] == [b"early", b"late"]
+        assert abs(call(node, "CDC.READ", 0, 0, "FORMAT", "RESP")[-1][1] / 1000 - time.time()) < 600
+    with pytest.raises(Exception, match="clock was set back"):
+        start_moon(folder=str(data), appendonly="yes", args=["--recovery-target-time", early])
+    with start_moon(folder=str(data), appendonly="yes", args=["--recovery-target-time", late]) as node:
+        assert call(node, "GET", "k") == b"late"
+
+
+@pytest.mark.parametrize("seconds", [-HOUR, 30 * DAY])
+def test_history_outlasts_a_wrong_clock(seconds, new_clock):
+    def set_and_tell(value):
+        c.call("SET", "k", value)
+        time.sleep(0.003)
+        moment = int(time.time() * 1000)
+        time.sleep(0.003)
+        return moment
+
+    clock = new_clock()
+    with start_moon(shards=2, prefix=clock.prefix) as node, node.client() as c:
+        c.call("TEMPORAL.RETAIN", "k", 2 * HOUR * 1000)
+        moments = [set_and_tell(0)]
+        clock.set(seconds)
+        moments.append(set_and_tell(1))
+        token = c.call("TEMPORAL.SNAPSHOT_AT")
+        moments.append(set_and_tell(2))
+        assert c.call("TEMPORAL.GET", "k", "AS_OF", token) == b"1"
+        with pytest.raises(ReplyError, match="ambiguous"):
+            c.call("TEMPORAL.GET", "k", "AS_OF", moments[1] + seconds * 1000)
+        clock.set(0)
+        moments.append(set_and_tell(3))
+        assert [c.call("TEMPORAL.GET", "k", "AS_OF", moment) for moment in moments] == [b"0", b"1", b"2", b"3"]
+
+
+# ---- no gaps
+
+
+def test_the_last_moments_of_a_lost_primary_come_from_its_successor(tmp_path):
+    """Its replica writes a checkpoint after them, and the archiver is held up until the primary is gone."""
+    with start_cluster(2, 1, **OPTIONS) as cluster, Anywhere(cluster.nodes) as c, start_moon() as target:
+        groups = groups_of(cluster)
+        set_mode(groups[0], "sync")
+        primary, replica = in_sync(groups[0])
+        with running(tmp_path, replica) as run:
+            for _ in range(3):
+                await_archive(tmp_path / "b", now())
+            run.process.send_signal(signal.SIGSTOP)
+            for key in "abcd":
+                c.call("SET", key, 1)
+            moment = now()
+            for key in "abcd":
+                c.call("SET", key, 2)
+            checkpoint(replica)
+            primary.kill()
+            run.process.send_signal(signal.SIGCONT)
+            await_archive(tmp_path / "b", now())
+            assert "GAP" not in run.said()
+        restore(tmp_path / "b", target, "--at", moment)
+        assert call(target, "MGET", *"abcd") == [b"1"] * 4
+
+
+def test_a_gap_is_told_at_once_and_refused(tmp_path):
+    url, data = tmp_path / "b", tmp_path / "data"
+    data.mkdir()
+    with start_moon(folder=str(data), **OPTIONS) as node, running(tmp_path, node) as run:
+        await_archive(url, now())
+        assert run.stop() == 0 and age(node, "backup_archive_gap_age_seconds") == -1
+    with start_moon(folder=str(data), **OPTIONS) as node:  # The restart has ended the lease.
+        call(node, "SET", "k", 1)
+        lost = now()
+        call(node, "SET", "k", 2)
+        call(node, "BGREWRITEAOF")
+        soon(lambda: b"aof_rewrites:1" in (text := call(node, "INFO", "persistence")) and b"aof_rewrite_in_progress:0" in text)
+        with running(tmp_path, node) as run:
+            soon(lambda: age(node, "backup_archive_gap_age_seconds") >= 0)
+        assert "GAP" in run.said() and "gap" in ctl("health", "-p", node.port)[1]
+        code, _, err = ctl("restore", url, "--at", lost, "--replace", "--yes", "-p", node.port)
+        assert code == 5 and "no backup reaches" in err and call(node, "GET", "k") == b"2"
+
+
+def test_an_idle_archive_writes_next_to_nothing(tmp_path):
+    def rounds():
+        return int((cluster.nodes[0].text("INFO", "commandstats") + "backup.note:calls=0,").split("backup.note:calls=")[1].split(",")[0])
+
+    with start_cluster(1, 1, **OPTIONS) as cluster:
+        in_sync(cluster.nodes)[0].call("CDC.SLOT", "CREATE", "feed", "$", "CLUSTER")
+        with running(tmp_path, cluster.nodes[0], "--interval", "1ms"):
+            soon(lambda: rounds() > 128)
+        assert 8 <= len(glob.glob(f"{tmp_path}/b/*/archive/*")) < 40
+
+
+def test_the_archive_moves_on_when_another_backup_prunes_its_own(tmp_path):
+    with start_moon(**OPTIONS) as node, start_moon() as target, running(tmp_path, node) as run:
+        await_archive(tmp_path / "b", now())
+        run.process.send_signal(signal.SIGSTOP)
+        create(tmp_path / "b", node, "--keep-last", 1)
+        call(node, "SET", "k", "after")
+        run.process.send_signal(signal.SIGCONT)
+        await_archive(tmp_path / "b", now())
+        assert value_at(tmp_path / "b", target) == b"after"
+
+
+@pytest.mark.parametrize("restarts", [False, pytest.param(True, marks=pytest.mark.full)])
+def test_the_last_survivor_can_be_backed_up(restarts, tmp_path):
+    with start_cluster(1, 2, **OPTIONS) as cluster, start_moon() as target:
+        set_mode(cluster.nodes, "sync")
+        primary, other, survivor = in_sync(cluster.nodes)
+        primary.call("SET", "k", "precious")
+        for node in (other, primary, *[survivor] * restarts):
+            node.kill()
+        if restarts:
+            survivor.start()
+        code, out, err = ctl("backup", "create", tmp_path, "-p", survivor.port)
+        assert code == 10 and "stood in" in err, err
+        assert value_at(out.split()[-1], target) == b"precious"
+
+
+# ---- restores
+
+
+def test_replace_replaces_definitions(tmp_path):
+    with start_moon(**OPTIONS) as node, node.client() as c:
+        workspace, then = define(c)
+        fill(c, 3)
+        backup, defined = create(tmp_path, node), definitions_of([node], workspace, then)[:4]
+        c.pipeline([("FT.DROPINDEX", "docs"), ("FT.CREATE", "docs", "SCHEMA", "other", "TAG"), ("FT.CREATE", "later", "SCHEMA", "a", "TAG"),
+                    ("FT.DICTADD", "names", "bob"), ("FUNCTION", "FLUSH"), ("FUNCTION", "LOAD", LIBRARY.replace("shop", "renamed"))])
+        restore(backup, node, "--replace")
+        assert definitions_of([node], workspace, then)[:4] == defined and c.call("FT._LIST") == [b"docs"]
+        assert [library[1] for library in c.call("FUNCTION", "LIST")] == [b"shop"]
+
+
+def test_a_restore_outlasts_failovers_and_kills_of_either_side(tmp_path):
+    """A full group stops the first attempt halfway. A write pause holds the others."""
+    with start_moon(**OPTIONS) as source, source.client() as c, start_cluster(2, 1, **OPTIONS) as target:
+        workspace, then = define(c)
+        fill(c, 5)
+        c.pipeline([("SETRANGE", f"large:{i}", 10**6, "x") for i in range(8)])
+        backup, held, defined = create(tmp_path / "b", source), contents(c, databases=1), definitions_of([source], workspace, then)
+        groups = [in_sync(members) for members in groups_of(target)]
+        primary = serving(groups[1])
+        primary.call("CONFIG", "SET", "maxmemory", int(info(primary, "memory")["used_memory"]) + 10**6)
+        code, _, err = ctl("restore", backup, "-p", primary.port)
+        assert code == 5 and "and it goes on" in err, err
+        primary.call("CONFIG", "SET", "maxmemory", 0)
+        soon(lambda: serving(groups[0]).call("DBSIZE") > 0)
+        assert ctl("restore", create(tmp_path / "other", source), "-p", primary.port)[0] == 5
+        assert "unfinished" in ctl("health", "-p", primary.port)[1]
+        primary.call("CLIENT", "PAUSE", 600000, "WRITE")
+        for kills_moonctl in (True, False):
+            notes = primary.text("INFO", "commandstats").split("backup.note:")[1].split(",")[0]
+            with Running(tmp_path / "log", "restore", backup, "--work-dir", tmp_path, "-p", primary.port) as run:
+                soon(lambda notes=notes: f"backup.note:{notes}," not in primary.text("INFO", "commandstats"))
+                if not kills_moonctl:
+                    hand_over(in_sync(groups[0])[1])
+                    primary.kill()
+                    assert run.process.wait(200) == 0
+        assert everything(target.nodes) == held and definitions_of(target.alive(), workspace, then) == defined
+        assert age(groups[0][0], "backup_unfinished_restore") == 0
+
+
+# ---- trial restores
+
+
+def test_a_backup_proves_itself(tmp_path):
+    with start_cluster(2, shards=2, **OPTIONS) as cluster, Anywhere(cluster.nodes) as c:
+        fill(c, 5)
+        c.call("SET", "brief", 1, "PX", 1500)
+        with running(tmp_path, cluster.nodes[0], "--prove-every", "200ms", "--work-dir", tmp_path) as run:
+            soon(lambda: c.call("INCR", "n") and run.said().count("proven:") >= 2)
+            assert run.stop() == 0 and "FAILED" not in run.said()
+        assert 0 <= age(cluster.nodes[1], "backup_proven_age_seconds") < 600 and "last proven" in done("health", "-p", cluster.nodes[0].port)
+        assert not glob.glob(f"{tmp_path}/moon-restore-*")
+
+
+def test_a_backup_that_fails_its_trial_is_marked_and_replaced(tmp_path):
+    with start_moon(**OPTIONS) as node, start_moon() as target:
+        call(node, "SET", "k", "precious")
+        bad = create(tmp_path / "b", node)
+        os.truncate(glob.glob(f"{bad}/log/log-*")[0], 4096)
+        with running(tmp_path, node, "--prove-every", "200ms") as run:
+            soon(lambda: "proven:" in run.said() and age(node, "backup_proof_failed") == 0)
+            assert run.stop() == 0 and "FAILED" in run.said() and os.path.exists(f"{bad}/DISPROVEN")
+        assert value_at(tmp_path / "b", target) == b"precious"
+
+
+def test_a_trial_notices_data_that_the_wal_lacks(tmp_path):
+    """The scratch node of a restore has keys that bypass its keyspace. So it stands in for a node whose WAL and memory differ."""
+    (tmp_path / "data").mkdir()
+    with start_moon(folder=str(tmp_path / "data"), **OPTIONS) as node:
+        call(node, "SET", "k", 1)
+        call(node, "BGREWRITEAOF")
+        soon(lambda: b"aof_rewrites:1" in (text := call(node, "INFO", "persistence")) and b"aof_rewrite_in_progress:0" in text)
+    with start_moon(folder=str(tmp_path / "data"), appendonly="yes", args=["--replay-for-restore", "yes"]) as node:
+        with running(tmp_path, node, "--prove-every", "100ms") as run:
+            soon(lambda: age(node, "backup_proof_failed") == 1)
+            run.stop()
+        assert "has 1 key, and its node had 0" in run.said() and "has failed" in ctl("health", "-p", node.port)[1]
+
+
+# ---- formats
+
+
+@pytest.mark.parametrize("fixture", ["backup-7e8e0f1b", "backup-v2"])
+def test_a_repository_is_read_and_continued(fixture, tmp_path):
+    """Each fixture has two backups of a node, an archive, and that node's data directory. It is never made again."""
+    done("backup", "verify", f"{ROOT}/tests/fixtures/{fixture}/backups")
+    shutil.copytree(f"{ROOT}/tests/fixtures/{fixture}/backups", tmp_path / "b")
+    shutil.copytree(f"{ROOT}/tests/fixtures/{fixture}/node", tmp_path / "node")
+    with start_moon(folder=str(tmp_path / "node"), **OPTIONS) as node, start_moon(**OPTIONS) as other:
+        assert value_at(tmp_path / "b", other) == b"archived"
+        assert value_at(tmp_path / "b" / listed(tmp_path / "b")[0]["name"], other) == b"first"
+        assert ctl("backup", "create", tmp_path / "b", "-p", other.port)[0] == 5
+        call(node, "SET", "k", "continued")
+        with running(tmp_path, node, "--every", "36500d") as run:
+            soon(lambda: age(node, "backup_archive_age_seconds") >= 0 and len(glob.glob(f"{tmp_path}/b/*/archive/*")) > 3)
+            assert run.stop() == 0
+        assert value_at(tmp_path / "b", other) == b"continued" and len(listed(tmp_path / "b")) == 2
+        assert [create(tmp_path / "b", node, "--keep-last", 1)] == glob.glob(f"{tmp_path}/b/*")
