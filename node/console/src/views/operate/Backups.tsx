@@ -107,11 +107,14 @@ export default function Backups() {
   const query = useQuery(listBackups);
   const { info } = useStore(live);
   const age = Number(info.backup_age_seconds);
+  const proven = Number(info.backup_proven_age_seconds);
   const place = query.data?.place;
   return (
     <Page
       title="Backups"
-      hint={age >= 0 && `the newest is ${duration(age)} old`}
+      hint={
+        age >= 0 && `the newest is ${duration(age)} old; ${proven >= 0 ? `last proven ${duration(proven)} ago` : "no trial restore yet"}`
+      }
       actions={
         <button className="primary" disabled={!place} onClick={() => place && backUp(place)}>
           Back up
@@ -124,6 +127,13 @@ export default function Backups() {
             <b>This node keeps no WAL.</b> A backup copies the WAL, so it needs appendonly yes.
           </span>
           <a href={href("settings", { filter: "appendonly" })}>Settings</a>
+        </div>
+      )}
+      {info.backup_proof_failed === "1" && (
+        <div className="note">
+          <span>
+            <b>The last trial restore has failed.</b> See the output of moonctl backup run.
+          </span>
         </div>
       )}
       {query.data && <OperationCard onEnd={query.reload} />}
