@@ -54,6 +54,7 @@ enum cli_exit cli_top(int argc, char **argv);
 enum cli_exit cli_cluster_agent(int argc, char **argv);
 enum cli_exit cli_cluster_recover(int argc, char **argv);
 enum cli_exit cli_cluster_set(int argc, char **argv);
+enum cli_exit cli_cluster_tag_rules(int argc, char **argv);
 enum cli_exit cli_cluster_upgrade(int argc, char **argv);
 
 /* Prints to stderr "moonctl: what: why" and, if not NULL, the next step on a line of its own;

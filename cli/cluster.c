@@ -11,6 +11,7 @@ static const struct cli_verb actions[] = {
     {"resume", "Let the agent go on", cli_cluster_agent},
     {"vitals", "Show role, place, load and condition of every node", cli_cluster_agent},
     {"events", "Show what has happened", cli_cluster_agent},
+    {"tag-rules", "Keep all keys of a prefix on one node", cli_cluster_tag_rules},
     {"recover", "Go on after most voters were lost for good", cli_cluster_recover},
     {"upgrade", "Show how far an upgrade is, or finish it", cli_cluster_upgrade},
 };

@@ -9,6 +9,7 @@
 #include "cli/findings.h"
 #include "cli/members.h"
 #include "cli/output.h"
+#include "cli/tag_rules.h"
 #include "shard/base/clock.h"
 #include "shard/rt/sock.h"
 
@@ -238,6 +239,7 @@ static enum cli_exit examine(struct peer *node, bool strict)
         check_member(&members, m, fields_text(info, "moon_version"));
     }
     if (members.cluster) check_agent(node);
+    if (members.cluster) tag_rules_examine(&members);
     check_node(info);
     check_access(node, settings);
     check_cluster(info, settings);

@@ -27,6 +27,7 @@
 #define LINGER_BYTES_MAX (16u << 10)
 /* Longest wait for further answers before a send: a few iterations of a busy shard. */
 #define LINGER_NS_MAX 200000u
+#define FEW_REQUESTS 4u
 
 bool acl_free[ACL_USERS_MAX] = {[ACL_NODE] = true, [ACL_PEER] = true};
 const struct authority *authority;
@@ -115,13 +116,21 @@ void conn_inspect_all(struct worker *w)
     worker_each_conn(w, inspect_for_now, NULL);
 }
 
-struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
+void conn_choose_cluster_ids(void)
+{
+    uint64_t bits;
+    rng_secret(&bits, sizeof bits);
+    atomic_store(&node.next_client_id, bits >> 13 | UINT64_C(1) << 51);
+}
+
+static struct conn *conn_new(struct worker *w, struct io *io, uint32_t kind)
 {
     struct conn *c = mem_zalloc(MEM_CONN, sizeof *c);
     c->stream.events = kind == CONN_TLS ? &tls_events
                        : node_loading() ? &early_events
                                         : &conn_events;
     c->worker = w;
+    c->io = io;
     c->flags = kind;
     c->id = atomic_fetch_add_explicit(&node.next_client_id, 1, memory_order_relaxed);
     c->session = (struct session){.proto = 2};
@@ -133,6 +142,32 @@ struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
     c->output_fits = OUT_PAUSE_BYTES;
     c->deal = w->deal - (w->index >= atomic_load_explicit(&node.active, memory_order_relaxed));
     c->created_ms = c->active_ms = reactor_now_ms(&w->shard.reactor);
+    return c;
+}
+
+static void begin_service(struct conn *c)
+{
+    enlist(c);
+    if (c->flags & CONN_TLS) secure_open(c);
+    FOR_PARTS(p, conn_opened)
+    p->conn_opened(c);
+    conn_review(c);
+    if (tier_settings.in_use) c->flags |= CONN_OFFLOADS;
+}
+
+struct conn *conn__open_carried(struct worker *w, struct io *io, const char *peer)
+{
+    struct conn *c = conn_new(w, io, 0);
+    c->stream.fd = -1;
+    c->pinned = true;
+    (void)snprintf(c->peer, sizeof c->peer, "%s", peer);
+    begin_service(c);
+    return c;
+}
+
+struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
+{
+    struct conn *c = conn_new(w, w->shard.io, kind);
     sock_peer_name(fd, c->peer, sizeof c->peer);
     sock_local_name(fd, c->local, sizeof c->local);
     if (kind != CONN_UNIX) {
@@ -147,13 +182,8 @@ struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
         atomic_fetch_sub_explicit(&node.clients, 1, memory_order_relaxed);
         return NULL;
     }
-    enlist(c);
     stat_bump(&w->shard.stats.connections_received, 1);
-    if (kind == CONN_TLS) secure_open(c);
-    FOR_PARTS(p, conn_opened)
-    p->conn_opened(c);
-    conn_review(c);
-    if (tier_settings.in_use) c->flags |= CONN_OFFLOADS;
+    begin_service(c);
     return c;
 }
 
@@ -169,6 +199,7 @@ void conn__move(struct conn *c, struct worker *to)
     }
     delist(c);
     c->worker = to;
+    c->io = to->shard.io;
     enlist(c);
     conn_review(c);
 }
@@ -233,8 +264,8 @@ void conn_close_now(struct conn *c)
         (*closed)(c);
     c->pends_count = c->waits = 0;
     delist(c);
-    atomic_fetch_sub_explicit(&node.clients, 1, memory_order_relaxed);
-    if (!(c->flags & CONN_READY)) w->shard.io->ops->stream_close(w->shard.io, &c->stream);
+    if (c->io == w->shard.io) atomic_fetch_sub_explicit(&node.clients, 1, memory_order_relaxed);
+    if (!(c->flags & CONN_READY)) io_stream_close(c->io, &c->stream);
 }
 
 void conn_close_after_reply(struct conn *c)
@@ -286,7 +317,7 @@ static void pause_if_long(struct conn *c)
     if (!is_blocked(c) && waiting < c->parser.bytes_wanted) return;
     if (is_read_on(c)) return;
     c->flags |= CONN_RECV_PAUSED;
-    c->worker->shard.io->ops->stream_pause(c->worker->shard.io, &c->stream);
+    io_stream_pause(c->io, &c->stream);
 }
 
 void conn__throttle(struct conn *c)
@@ -298,7 +329,7 @@ void conn__throttle(struct conn *c)
     }
     if (!(c->flags & CONN_RECV_PAUSED) || blocked) return;
     c->flags &= ~(uint32_t)CONN_RECV_PAUSED;
-    c->worker->shard.io->ops->stream_resume(c->worker->shard.io, &c->stream);
+    io_stream_resume(c->io, &c->stream);
 }
 
 static inline void copy_chunk(struct conn *c)
@@ -476,8 +507,11 @@ bool conn__fill(struct worker *w, struct conn *c)
     if (w->batch_count == BATCH_MAX) return false;
     size_t from = c->parsed;
     uint32_t first = w->batch_count, share = ITERATION_CONN_COMMANDS_MAX - c->iteration_commands;
-    bool done = parse_requests(w, c, share < BATCH_MAX - first ? share : BATCH_MAX - first,
-                               from + (ITERATION_CONN_BYTES_MAX - c->iteration_bytes));
+    bool few = unlikely(c->flags & CONN_PARSES_FEW);
+    c->flags &= ~(uint32_t)CONN_PARSES_FEW;
+    if (few && share > FEW_REQUESTS) share = FEW_REQUESTS;
+    bool done = few | parse_requests(w, c, share < BATCH_MAX - first ? share : BATCH_MAX - first,
+                                     from + (ITERATION_CONN_BYTES_MAX - c->iteration_bytes));
     size_t bytes = c->parsed - from;
     c->iteration_bytes += (uint32_t)(bytes > UINT32_MAX / 2 ? UINT32_MAX / 2 : bytes);
     c->iteration_commands += w->batch_count - first;
@@ -516,7 +550,7 @@ void conn_resume(struct conn *c, uint32_t reasons)
     if (c->waits != 0 || (c->flags & CONN_CLOSING)) return;
     if ((c->flags & CONN_RECV_PAUSED) && c->in.len - c->in_done < IN_PAUSE_BYTES) {
         c->flags &= ~(uint32_t)CONN_RECV_PAUSED;
-        c->worker->shard.io->ops->stream_resume(c->worker->shard.io, &c->stream);
+        io_stream_resume(c->io, &c->stream);
     }
     if (c->in.len > 0) conn__ready(c);
     if (c->flags & CONN_EOF) conn__close_if_drained(c);
@@ -578,12 +612,17 @@ void conn_reply_end(struct conn *c, const struct reply *r, size_t start)
     hold_back(c, start);
 }
 
+static bool blocks_elsewhere(const struct conn *c)
+{
+    return c->part[CONN_PART(proxy)] != NULL && conn_traits(c).blocks_elsewhere;
+}
+
 /* Replies in flight may be older than the push, so it queues behind them. A client in a blocking
  * command gets it at once. */
 void conn_push_here(struct conn *c, struct bytes wire)
 {
     if (c->flags & (CONN_CLOSING | CONN_CLOSE_AFTER_REPLY)) return;
-    bool behind = c->pends_count > 0 && !block_waits(c);
+    bool behind = c->pends_count > 0 && !block_waits(c) && !blocks_elsewhere(c);
     struct buf *to = behind ? &c->held : &c->out;
     size_t start = to->len;
     buf_add_bytes(to, wire);
@@ -723,8 +762,7 @@ static void send(struct conn *c)
         secure_send(c);
         return;
     }
-    struct io *io = c->worker->shard.io;
-    io->ops->stream_send(io, &c->stream, c->sending.data, c->sending.len);
+    io_stream_send(c->io, &c->stream, c->sending.data, c->sending.len);
 }
 
 static void send_prefix(struct conn *c, size_t len)
@@ -780,9 +818,10 @@ static void tidy_held(struct conn *c)
  * carries them all. The wait is bounded, so an endless pipeline still gets replies. */
 static bool is_answered_soon(struct conn *c)
 {
-    if (c->due == 0 || c->out.len >= LINGER_BYTES_MAX || c->pushed > 0 ||
-        (c->waits & WAIT_BLOCKED) || (c->flags & CONN_CLOSE_AFTER_REPLY))
+    if ((c->due == 0 && !(c->flags & CONN_LINGERS)) || c->out.len >= LINGER_BYTES_MAX ||
+        c->pushed > 0 || (c->waits & WAIT_BLOCKED) || (c->flags & CONN_CLOSE_AFTER_REPLY))
         return false;
+    if (c->flags & CONN_LINGERS) return true;
     uint64_t now_ns = c->worker->shard.reactor.mono_ns;
     if (c->lingers_ns == 0) c->lingers_ns = now_ns;
     return now_ns - c->lingers_ns < LINGER_NS_MAX;

@@ -72,6 +72,12 @@ enum conn_flag {
     CONN_COMMITS = 1 << 17,
     /* The connection's requests may need values that are on disk (node/offload). */
     CONN_OFFLOADS = 1 << 18,
+    /* Small output waits for the replies of forwarded requests, to share one send (proxy/). */
+    CONN_LINGERS = 1 << 19,
+    /* Its pipeline stops every few requests, so only so many are parsed in its next turn. */
+    CONN_PARSES_FEW = 1 << 20,
+    CONN_SENTINEL_PORT = 1 << 21, /* The client has connected to cluster-sentinel-port. */
+    CONN_ASKS_SENTINEL = 1 << 22, /* It has sent SENTINEL. */
 };
 /* The reasons for which a connection's requests wait. Its input is not parsed while it has any. */
 enum wait_reason {
@@ -95,6 +101,7 @@ enum wait_reason {
 struct conn {
     struct io_stream stream; /* Must be first: I/O callbacks cast it back to the connection. */
     struct worker *worker;
+    struct io *io;  /* What carries the stream: the worker's I/O, or a link from another node. */
     uint32_t index; /* Index in worker.conns. */
     uint32_t flags;
     uint32_t waits; /* Bits of enum wait_reason. */
@@ -249,9 +256,16 @@ uint32_t multi_watched(const struct conn *c); /* Number of keys passed to WATCH.
 size_t multi_bytes(const struct conn *c);
 size_t conn_memory_bytes(const struct conn *c);
 
+/* Moves the ids of new connections to a random range, so that an id names one client of the whole
+ * cluster. They stay below 2^53, which is what JavaScript and Lua can count to. */
+void conn_choose_cluster_ids(void);
+
 /* ---- Functions that worker.c and dispatch/ call */
 /* Creates a connection for a socket. `kind` is 0, CONN_UNIX or CONN_TLS. */
 struct conn *conn__open(struct worker *w, int fd, uint32_t kind);
+/* Creates a connection without a socket, which does not count toward maxclients. `io` carries its
+ * stream. */
+struct conn *conn__open_carried(struct worker *w, struct io *io, const char *peer);
 /* Gives c an established TLS session, which c then owns. Call it right after conn__open() of a
  * plain socket. */
 void conn__adopt_tls(struct conn *c, struct tls *tls);

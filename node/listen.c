@@ -18,7 +18,7 @@ struct door {
     uint32_t kind; /* Kind of the accepted connections: 0, CONN_UNIX or CONN_TLS. */
     bool accepts;
 };
-static struct door doors[4 * CONFIG_BIND_MAX + 1];
+static struct door doors[5 * CONFIG_BIND_MAX + 1];
 static uint32_t doors_count;
 static bool accepting; /* Worker 0 has started to accept. */
 static uint32_t next_worker;
@@ -144,6 +144,7 @@ static bool bind_all_tcp(uint32_t wait_ms)
         if (!bind_tcp(address, config.port, 0, wait_ms) ||
             !bind_tcp(address, config.tls_port, CONN_TLS, wait_ms) ||
             !bind_tcp(address, config.proxy_port, 0, wait_ms) ||
+            !bind_tcp(address, config.sentinel_port, config.port != 0 ? 0 : CONN_TLS, wait_ms) ||
             !bind_tcp(address, config.proxy_tls_port, CONN_TLS, wait_ms))
             return false;
     }

@@ -269,6 +269,7 @@ static void init_node(cpu_set_t *usable)
     rng_hex(node.run_id, 40);
     node.start_wall_us = clock_wall_us(&clock_real);
     atomic_store(&node.next_client_id, 1);
+    if (config.cluster_enabled) conn_choose_cluster_ids();
     atomic_store(&node.shared.active_expire, true);
     search_settings.in_cluster = config.cluster_enabled;
     node.cpus = cpu_usable(usable);

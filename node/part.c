@@ -56,6 +56,7 @@ void parts_list_steps(void)
         LIST(iteration_begin);
         LIST(go_on);
         LIST(iteration_end);
+        LIST(replies_sent);
         LIST(pending);
         if (!p->on_demand) part_use((enum part_id)i);
         if (p->conn_closed != NULL) part_steps.conn_closed[closers++] = p->conn_closed;

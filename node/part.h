@@ -122,8 +122,8 @@ struct worker_part {
     /* The hooks of one loop iteration. iteration_begin runs before any message is read. go_on runs
      * after answers are read and before new requests, to resume work that waited for answers or
      * mailbox space. iteration_end runs after all requests, before the WAL is written and messages
-     * and replies are sent. */
-    part_step *iteration_begin, *go_on, *iteration_end;
+     * and replies are sent. replies_sent comes last. */
+    part_step *iteration_begin, *go_on, *iteration_end, *replies_sent;
     /* True if the module has work for another iteration. If no module has, the thread may sleep,
      * so code that hands it work must wake it. */
     part_asks *pending;
@@ -205,7 +205,7 @@ extern const struct worker_part *all_parts[PART_STEPS_MAX]; /* NULL-terminated. 
 /* The frequent hooks, collected from all modules. For a per-iteration hook it is the mask of the
  * modules that have it. conn_closed is NULL-terminated. */
 extern struct part_steps {
-    uint64_t iteration_begin, go_on, iteration_end, pending;
+    uint64_t iteration_begin, go_on, iteration_end, replies_sent, pending;
     part_conn *conn_closed[PART_STEPS_MAX];
     admit_step *admit[ADMIT_STAGES];
     call_step *admit_call[CALL_STAGES];

@@ -24,8 +24,8 @@ static inline bool acl_may_all(uint16_t user)
     return acl_free[user];
 }
 
-/* A bit of session.access beside those of enum exec_access: the script comes from a client of the
- * one address, which expects the keys of the whole cluster. */
+/* A bit of session.access beside those of enum exec_access: the client uses the one address, and
+ * so takes the cluster for one server. It is set only from ONE_ADDRESS_LEVEL on. */
 #define ACCESS_ONE_ADDRESS 4u
 
 enum reply_mode { REPLY_ON, REPLY_OFF, REPLY_SKIP_NEXT, REPLY_SKIP_THIS };

@@ -259,7 +259,7 @@ void stop__farewell(struct conn *c)
     sock_end_output(c->stream.fd);
     if (!(c->flags & CONN_RECV_PAUSED)) return;
     c->flags &= ~(uint32_t)CONN_RECV_PAUSED; /* Further input is read and discarded. */
-    c->worker->shard.io->ops->stream_resume(c->worker->shard.io, &c->stream);
+    io_stream_resume(c->io, &c->stream);
 }
 
 static void leave(struct conn *c, void *ctx)

@@ -86,14 +86,14 @@ static void fill_batch(struct worker *w, struct touched *touched)
 
 /* Ends the iteration for each connection: saves its leftover input, requeues it if it has more,
  * and finishes closing it if it was closed. */
-static void settle(struct worker *w, struct conn *touched)
+static void settle(struct conn *touched)
 {
     while (touched != NULL) {
         struct conn *c = touched;
         touched = c->touched_next;
         c->flags &= ~(uint32_t)CONN_READY;
         if (c->flags & CONN_CLOSING) {
-            w->shard.io->ops->stream_close(w->shard.io, &c->stream);
+            io_stream_close(c->io, &c->stream);
             continue;
         }
         bool stalled = c->parsed != c->consumed;
@@ -272,12 +272,13 @@ static void pass(void *ctx)
         touch(c->iteration_commands > 0 ? &touched : &unreached, c);
     w->ready_head = NULL;
     w->ready_tail = &w->ready_head;
-    settle(w, unreached.head);
-    settle(w, touched.head);
+    settle(unreached.head);
+    settle(touched.head);
     shard_end_iteration(&w->shard);
     release(w);
     dispatch_publish(w);
     flush_dirty(w);
+    PARTS_RUN(replies_sent, w);
     w->shard.reactor.is_patient = w->conns_count == 0 && !w->shard.awaits_commit;
 }
 

@@ -53,14 +53,14 @@ void load_free(struct load *l)
 static void take_key(struct load *l, const struct snapshot *s, const struct slot_set *slots,
                      int64_t begun_ms)
 {
-    uint32_t slot = slot_of_key(s->file.key);
-    if (!begins_with(s->file.key, l->prefix) || !slot_set_has(slots, slot)) return;
+    if (!begins_with(s->file.key, l->prefix) || !slot_set_has(slots, source_slot(s->file.key)))
+        return;
     int64_t expire_ms = s->file.expire_ms;
     if (s->type >= RDB_HASH_TIMES_1 && s->type <= RDB_HASH_LISTPACK_TIMES)
         expire_ms = 0; /* It goes with its last field. */
     if (expire_ms >= 0 && expire_ms < begun_ms + SOON_MS)
         buf_add(&l->expiries, &expire_ms, sizeof expire_ms);
-    sink_load(l->sink, s, slot);
+    sink_load(l->sink, s, slot_of_key(s->file.key));
     if (++l->sent % 4096 != 0) return;
     double rate = (double)l->sent / (cli_now_s() - l->begun_s);
     if (l->expected > l->sent)
@@ -141,6 +141,9 @@ static bool take_turn(struct load *l, struct load_part *p, int64_t begun_ms)
             keys++;
             bytes += s->value.len;
         }
+        if (what == RDB_ABOUT && bytes_is(s->file.key, RDB_TAG_RULES) && p->is_first &&
+            !l->merges && l->prefix.len == 0 && l->sink->members.cluster)
+            tag_rules_bring(&l->sink->entry, &s->tag_rules);
         if (what == RDB_ABOUT && bytes_is(s->file.key, RECORD_FIELD))
             take_record(l, s->file.value, p->slots, p->is_first);
         if (what == RDB_FUNCTIONS && p->is_first && l->prefix.len == 0)

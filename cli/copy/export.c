@@ -161,7 +161,7 @@ static void add_snapshot(struct export *e, struct peer *p, const struct slot_set
     struct snapshot s;
     enum rdb_what what = snapshot_open(&s, p, NULL) ? RDB_ABOUT : RDB_BAD;
     while (what != RDB_BAD && !ferror(e->file) && (what = snapshot_next(&s)) != RDB_END) {
-        if (what == RDB_KEY && slot_set_has(slots, slot_of_key(s.file.key)))
+        if (what == RDB_KEY && slot_set_has(slots, source_slot(s.file.key)))
             add_key_now_or_later(e, &s);
         if (what == RDB_ABOUT && bytes_is(s.file.key, RECORD_FIELD))
             add_record(e, s.file.value, slots, first);

@@ -73,7 +73,7 @@ static bool is_stale(void *session, uint32_t db, struct bytes key)
 {
     const struct session *s = session;
     uint64_t hash = hash_of(db, key);
-    return slot_set_has(&s->copying, slot_of_key(key)) &&
+    return slot_set_has(&s->copying, source_slot(key)) &&
            (s->copied.len == 0 || bsearch(&hash, s->copied.data, COUNT_IN(uint64_t, &s->copied),
                                           sizeof hash, by_number) == NULL);
 }
@@ -107,7 +107,7 @@ static void note_gaps(struct session *s, const struct slot_set *gaps)
 static void take_key(struct session *s, const struct snapshot *from)
 {
     const struct rdb_file *file = &from->file;
-    if (s->f->from_cluster && !slot_set_has(&s->copying, slot_of_key(file->key))) return;
+    if (s->f->from_cluster && !slot_set_has(&s->copying, source_slot(file->key))) return;
     if (s->f->overwrites)
         buf_add(&s->copied, &(uint64_t){hash_of(file->db, file->key)}, sizeof(uint64_t));
     sink_replace(s->replay.sink, from);

@@ -220,6 +220,9 @@ static enum cli_exit follow(struct import *im, bool compares_all)
     enum cli_exit code = im->to.is_kept ? make_standby(im) : CLI_OK;
     bool over = false;
     if (code != CLI_OK) return code;
+    struct members target = members_read(&im->target, false);
+    if (target.cluster) tag_rules_bring(&im->target, &im->tag_rules);
+    members_free(&target);
     if (im->is_tracked) (void)PEER_TRY(&im->source, "SITE", "FOLLOWED");
     if (!import_set_mode(&im->target, "yes"))
         return cli_fail(CLI_REFUSED, NULL,

@@ -4,6 +4,7 @@
 
 #include "cli/copy/follower.h"
 #include "cli/copy/site.h"
+#include "cli/tag_rules.h"
 
 #define IMPORT_CHANNEL "moonctl:import" /* on the target: requests to the moonctl that follows */
 #define IMPORT_ANSWERS "moonctl:import:answers"
@@ -18,6 +19,7 @@ struct feed { /* a primary of the source that has slots */
     char told[600]; /* the follower's last trouble that was printed */
 };
 struct import {
+    struct tag_rules tag_rules; /* The source's. */
     struct peer source, target;
     bool replaces, replaces_live, skips_refused, cuts_over;
     bool from_cluster, from_moon;

@@ -43,8 +43,8 @@ void replay_free(struct replay *r)
 
 static bool is_wanted(const struct replay *r, struct bytes key)
 {
-    if (r->tracker == NULL) return !r->from_cluster || slot_set_has(&r->slots, slot_of_key(key));
-    uint16_t slot = slot_of_key(key);
+    if (r->tracker == NULL) return !r->from_cluster || slot_set_has(&r->slots, source_slot(key));
+    uint16_t slot = source_slot(key);
     slot_set_add(&r->tracker->touched, slot);
     return slot_set_has(&r->tracker->live, slot);
 }
@@ -284,7 +284,8 @@ static void send_with_keys(struct replay *r, const struct bytes *argv, uint32_t 
     const uint32_t *at = (const void *)r->keys.data;
     bool across = false;
     for (size_t i = 1; i < count; i++)
-        across |= slot_of_key(argv[at[i]]) != slot_of_key(argv[at[0]]);
+        across |= slot_of_key(argv[at[i]]) != slot_of_key(argv[at[0]]) ||
+                  source_slot(argv[at[i]]) != source_slot(argv[at[0]]);
     if (count == 0)
         sink_send_to(s, s->lanes, r->db, argv, argc);
     else if (across)

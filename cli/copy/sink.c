@@ -3,6 +3,7 @@
 #include <stdio.h>
 
 #include "cli/output.h"
+#include "cli/tag_rules.h"
 #include "shard/base/num.h"
 
 #define SEND_BYTES (64u << 10)
@@ -56,6 +57,7 @@ struct sink *sink_open(const struct peer *like)
     s->payload.tag = s->batch.text.tag = MEM_CONN;
     (void)peer_connect(&s->entry);
     s->members = members_read(&s->entry, false);
+    if (s->members.cluster) tag_rules_use_for_target(&s->entry);
     s->has_databases =
         !s->members.cluster || PEER_TRY(&s->entry, "SELECT", "1")->type != RESP_ERROR;
     if (s->members.cluster) (void)PEER_CALL(&s->entry, "SELECT", "0");

@@ -4,6 +4,7 @@
 #define MOON_CLI_COPY_SNAPSHOT_H
 
 #include "cli/peer.h"
+#include "cli/tag_rules.h"
 #include "shard/rdb/rdb.h"
 
 #define SNAPSHOT_ID_BYTES 40u
@@ -25,7 +26,9 @@ struct snapshot {
 
     struct rdb_in in;
     char mark[SNAPSHOT_ID_BYTES];
-    bool follows;
+    bool follows, is_past_head;
+    struct tag_rules
+        tag_rules; /* They become the source's (cli/tag_rules.h) with the first data. */
     double spoke_s;
 };
 /* `from` NULL asks for the file alone. Otherwise the commands follow it, or follow `from` if the server still has that. */

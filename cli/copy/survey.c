@@ -335,6 +335,8 @@ enum cli_exit import_survey(struct import *im)
     if (code == CLI_OK) code = peer_check(&im->source);
     if (code == CLI_OK) code = peer_check(&im->target);
     im->from_cluster = list.cluster;
+    if (list.cluster) im->tag_rules = tag_rules_of(&im->source);
+    tag_rules_use_for_source(&im->tag_rules);
     im->from_moon = PEER_TRY(&im->source, "COMMAND", "INFO", "CDC.READ")->count == 1 &&
                     !PEER_TRY(&im->source, "COMMAND", "INFO", "CDC.READ")->items[0].null;
     EACH_MEMBER (m, &list) {

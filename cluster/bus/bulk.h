@@ -14,9 +14,15 @@ struct tls;
  * shard of the primary, of kind BUS_KIND_FLOW + shard. */
 #define BUS_KIND_FLOW 256u
 #define BUS_KIND_PROXY 200u /* Carries the RESP requests of one proxied client. */
+/* Plus the index of the dialling worker: carries the requests of all its clients. */
+#define BUS_KIND_LINK 128u
+static inline bool bus_kind_is_link(uint32_t kind)
+{
+    return kind >= BUS_KIND_LINK && kind < BUS_KIND_LINK + SHARDS_MAX;
+}
 static inline bool bus_kind_is_bulk(uint32_t kind)
 {
-    if (kind == BUS_KIND_PROXY) return true;
+    if (kind == BUS_KIND_PROXY || bus_kind_is_link(kind)) return true;
     return kind >= BUS_KIND_FLOW && kind < BUS_KIND_FLOW + SHARDS_MAX;
 }
 

@@ -26,7 +26,8 @@ enum meta_message_type {
     META_ADDRESSES = 15,   /* Lines of a node id, a space and that node's bus address. */
     META_ASK_APPLIED = 40, /* This and the next type belong to node/catalog/log.c. */
     META_HAS_APPLIED = 41,
-    META_SENTINEL = 42,    /* No body. Clients are using the sender as a sentinel. */
+    /* Clients are using the sender as a sentinel. The body is its Sentinel port (u16), or empty. */
+    META_SENTINEL = 42,
     META_IS_APPLYING = 43, /* No body. The sender is still applying what it was asked about. */
 };
 enum health_message_type {

@@ -10,6 +10,7 @@ cluster:
   replicas: 1 # of each primary
   mode: any # async, sync or sync-fsync; any: as CLUSTER GROUP MODE has set it, at first async
   minInSync: 1 # copies that a write needs in the sync modes, the primary too
+  tagRules: [] # of a new cluster, such as ["bull:*:"]; later: moonctl cluster tag-rules
   replaceAfterSeconds: 300
   zoneFromPodLabel: auto # Kubernetes copies the zone of its node to each pod from 1.35 on; true or false
   shrinkTimeout: 1h # for moving the data off the pods that go; give helm a --timeout as long

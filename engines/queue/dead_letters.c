@@ -9,19 +9,11 @@
 #define SUFFIX "::mq:dlq"
 #define MOVE_LOG_SLACK 512u /* heads of two WAL records, ids, small effects */
 
-static bool has_hash_tag(struct bytes key)
-{
-    const uint8_t *open = key.len > 0 ? memchr(key.data, '{', key.len) : NULL;
-    const uint8_t *close =
-        open != NULL ? memchr(open, '}', key.len - (size_t)(open - key.data)) : NULL;
-    return close != NULL && close != open + 1;
-}
-
 bool queue_dead_key(struct exec *x, struct bytes key, struct db_key *out)
 {
     /* The prefix of a workspace stays in front. Without any hash tag it decides the slot too, so it is repeated in the braces. */
-    struct bytes own = has_hash_tag(key) ? scope_strip(key) : key;
-    bool braces = !has_hash_tag(own);
+    struct bytes own = slot_has_tag(key) ? scope_strip(key) : key;
+    bool braces = !slot_has_tag(own) && !slot_is_ruled(key);
     struct bytes suffix = braces ? BYTES_LIT("}" SUFFIX) : BYTES_LIT(SUFFIX);
     size_t len = braces + own.len + suffix.len;
     uint8_t *name = arena_alloc(x->scratch, len);

@@ -63,7 +63,7 @@ static const struct cmd_spec rows[] = {
      .summary = "Adds a sample whose value is greater than the last by a number.", .syntax = "key number [TIMESTAMP timestamp] " MAKING IGNORE_AND_LABELS},
     {.name = "TS.INFO", .run = ts_info, .arity = -2, READS(0), OF("1.0.0"), .complexity = "O(N), N the chunks",
      .summary = "Describes a time series.", .syntax = "key [DEBUG]"},
-    {.name = "TS.MADD", .run = ts_madd, .arity = -4, WRITES(CMD_DENYOOM | CMD_LINKED), .keys = {1, -1, 3}, OF("1.0.0"), .complexity = "O(R) for each sample, R the rules",
+    {.name = "TS.MADD", .run = ts_madd, .arity = -4, WRITES(CMD_DENYOOM | CMD_LINKED), .keys = {1, -1, 3}, .traits = TRAIT_REPLIES_BY_KEY, OF("1.0.0"), .complexity = "O(R) for each sample, R the rules",
      .summary = "Adds samples to existing time series.", .syntax = "key timestamp value [key timestamp value ...]"},
     {.name = "TS.MGET", .run_conn = ts_mget, .arity = -3, ASKS, OF("1.0.0"), .complexity = "O(N), N the series that match",
      .summary = "Returns the last sample of each time series whose labels match.", .syntax = "[LATEST] " LABEL_OPTIONS FILTER},

@@ -4,6 +4,7 @@
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/node.h"
+#include "node/sentinel_port.h"
 #include "node/text.h"
 
 static void run_auth(struct call *c)
@@ -35,7 +36,7 @@ static void reply_hello(struct call *c)
     reply_bulk_text(c->reply, "id");
     reply_i64(c->reply, (int64_t)conn->id);
     reply_bulk_text(c->reply, "mode");
-    reply_bulk_text(c->reply, config.cluster_enabled ? "cluster" : "standalone");
+    reply_bulk_text(c->reply, sentinel_mode_for(conn));
     reply_bulk_text(c->reply, "role");
     reply_bulk_text(c->reply, role_is_replica() ? "replica" : "master");
     reply_bulk_text(c->reply, "modules");

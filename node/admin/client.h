@@ -27,4 +27,7 @@ void client_set_access(struct call *c, enum exec_access bit);
 /* ---- clients.c: handlers for the command specs in client_cmd.c */
 cmd_run_conn client_run_list, client_run_kill, client_run_unblock;
 
+/* Ends the wait of a blocked client, as CLIENT UNBLOCK does. Returns false if it is not blocked. */
+bool client_unblock(struct conn *c, bool by_error);
+
 #endif

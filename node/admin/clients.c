@@ -5,6 +5,7 @@
 #include "node/commands.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
+#include "node/one_address.h"
 
 /* ---- one line of CLIENT LIST */
 
@@ -19,7 +20,7 @@ void client_flags(const struct conn *c, char flags[static CLIENT_FLAGS_MAX])
                  {t.subscriber, 'P'},
                  {c->flags & CONN_MULTI, 'x'},
                  {c->flags & CONN_TXN, 'X'},
-                 {block_shown(c) || (c->waits & WAIT_PAUSE), 'b'},
+                 {block_shown(c) || (c->waits & WAIT_PAUSE) || t.blocks_elsewhere, 'b'},
                  {t.tracks, 't'},
                  {t.tracking_broken, 'R'},
                  {t.tracks_prefixes, 'B'},
@@ -66,28 +67,62 @@ void client_print(const struct conn *c, struct buf *out)
 
 /* ---- LIST and KILL */
 
-struct visit {
-    const struct client_filter *filter;
-    struct buf *out;
-    uint64_t me; /* The id of the connection that sent CLIENT KILL. */
-    int64_t killed;
+/* A command about other connections. At the one address the other nodes run it too. */
+struct survey {
+    struct client_filter *filter; /* NULL for CLIENT UNBLOCK. */
+    struct buf question;          /* The command in RESP, if it goes to other nodes. */
+    uint64_t id;                  /* The caller, or for CLIENT UNBLOCK the client that it names. */
+    bool hides_peers;             /* The caller sees the clients themselves, on their own nodes. */
+    bool is_by_address;           /* The old form of KILL, which fails if no connection matches. */
+    bool by_error;
 };
+
+static struct survey *survey_new(const struct call *c, struct client_filter *filter)
+{
+    const struct conn *conn = call_conn(c);
+    struct survey *s = mem_alloc(MEM_EXEC, sizeof *s);
+    *s = (struct survey){.filter = filter,
+                         .question.tag = MEM_EXEC,
+                         .id = conn->id,
+                         .hides_peers = conn_is_peer(conn) || proxy_is_one_address(conn)};
+    if (proxy_needs_shares(c)) proxy_write_command(&s->question, c->argv, c->argc);
+    return s;
+}
+
+/* Call it in the join, after this node's reply. */
+static void survey_end(struct call *c, struct survey *s, enum proxy_merge how)
+{
+    if (s->question.len > 0) proxy_add_shares(c, 0, how, buf_bytes(&s->question));
+    if (s->filter != NULL) client_filter_free(s->filter);
+    buf_free(&s->question);
+    mem_free(MEM_EXEC, s, sizeof *s);
+}
+
+struct visit {
+    const struct survey *survey;
+    struct buf *out;
+};
+
+static bool takes(const struct visit *v, const struct conn *c)
+{
+    return !(v->survey->hides_peers && conn_is_peer(c)) &&
+           client_filter_takes(v->survey->filter, c);
+}
 
 static void list_one(struct conn *c, void *ctx)
 {
     struct visit *v = ctx;
-    if (!client_filter_takes(v->filter, c)) return;
+    if (!takes(v, c)) return;
     client_print(c, v->out);
     buf_add_byte(v->out, '\n');
 }
 
-static void list_part(struct worker *w, void *arg, struct buf *out)
+static void list_part(struct worker *w, void *survey, struct buf *out)
 {
-    struct visit v = {.filter = arg, .out = out};
-    worker_each_conn(w, list_one, &v);
+    worker_each_conn(w, list_one, &(struct visit){survey, out});
 }
 
-static void list_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void list_join(struct call *c, void *survey, const struct bytes *parts, uint32_t count)
 {
     struct buf all;
     buf_init(&all, MEM_REPLY);
@@ -95,56 +130,45 @@ static void list_join(struct call *c, void *arg, const struct bytes *parts, uint
         buf_add_bytes(&all, parts[i]);
     reply_verbatim(c->reply, "txt", buf_bytes(&all));
     buf_free(&all);
-    client_filter_free(arg);
+    survey_end(c, survey, MERGE_LINES);
 }
 
 void client_run_list(struct call *c)
 {
     struct client_filter *f = c->argc == 2 ? client_filter_all() : client_filter_new(c, 2, false);
-    if (f != NULL) worker_everywhere(c, list_part, list_join, f);
+    if (f != NULL) worker_everywhere(c, list_part, list_join, survey_new(c, f));
 }
 
-struct killing {
-    struct client_filter *filter;
-    uint64_t me;
-    bool one; /* The old form with one address, which fails if no connection matches. */
-};
+/* The workers write one byte for each connection that they have killed or unblocked. */
+static void count_join(struct call *c, void *survey, const struct bytes *parts, uint32_t count)
+{
+    struct survey *s = survey;
+    int64_t sum = 0;
+    for (uint32_t i = 0; i < count; i++)
+        sum += (int64_t)parts[i].len;
+    if (!s->is_by_address)
+        reply_i64(c->reply, sum);
+    else if (sum == 0)
+        reply_error(c->reply, "ERR No such client");
+    else
+        reply_ok(c->reply);
+    survey_end(c, s, s->is_by_address ? MERGE_SUCCESS : MERGE_SUM);
+}
 
 static void kill_one(struct conn *c, void *ctx)
 {
     struct visit *v = ctx;
-    if (!client_filter_takes(v->filter, c)) return;
-    v->killed++;
-    if (c->id == v->me)
+    if (!takes(v, c)) return;
+    buf_add_byte(v->out, 1);
+    if (c->id == v->survey->id)
         conn_close_after_reply(c); /* The caller still gets its reply. */
     else
         conn_close_now(c);
 }
 
-static void kill_part(struct worker *w, void *arg, struct buf *out)
+static void kill_part(struct worker *w, void *survey, struct buf *out)
 {
-    const struct killing *k = arg;
-    struct visit v = {.filter = k->filter, .me = k->me};
-    worker_each_conn(w, kill_one, &v);
-    buf_add(out, &v.killed, sizeof v.killed);
-}
-
-static void kill_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
-{
-    struct killing *k = arg;
-    int64_t killed = 0, n;
-    for (uint32_t i = 0; i < count; i++) {
-        memcpy(&n, parts[i].data, sizeof n);
-        killed += n;
-    }
-    if (!k->one)
-        reply_i64(c->reply, killed);
-    else if (killed == 0)
-        reply_error(c->reply, "ERR No such client");
-    else
-        reply_ok(c->reply);
-    client_filter_free(k->filter);
-    mem_free(MEM_EXEC, k, sizeof *k);
+    worker_each_conn(w, kill_one, &(struct visit){survey, out});
 }
 
 void client_run_kill(struct call *c)
@@ -161,74 +185,62 @@ void client_run_kill(struct call *c)
     struct client_filter *f =
         one ? client_filter_address(c->argv[2]) : client_filter_new(c, 2, true);
     if (f == NULL) return;
-    struct killing *k = mem_alloc(MEM_EXEC, sizeof *k);
-    *k = (struct killing){.filter = f, .me = call_conn(c)->id, .one = one};
-    worker_everywhere(c, kill_part, kill_join, k);
+    struct survey *s = survey_new(c, f);
+    s->is_by_address = one;
+    worker_everywhere(c, kill_part, count_join, s);
 }
 
 /* ---- UNBLOCK */
 
-struct unblock {
-    uint64_t id;
-    bool by_error;
-    bool done;
-};
-
-static void unblock_one(struct conn *c, void *ctx)
+bool client_unblock(struct conn *c, bool by_error)
 {
     static const char error[] = "-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
-    struct unblock *u = ctx;
-    if (c->id != u->id) return;
     /* A null reply would not tell the client that its query was cancelled. */
     const struct request *blocked = block_request(c);
-    if (blocked != NULL && spec_works_in_slices(blocked->spec)) u->by_error = true;
+    if (blocked != NULL && spec_works_in_slices(blocked->spec)) by_error = true;
     struct buf text;
     buf_init(&text, MEM_REPLY);
     struct reply reply = {.out = &text, .proto = c->session.proto};
-    if (u->by_error)
+    if (by_error)
         buf_add(&text, error, sizeof error - 1);
     else
         reply_null_array(&reply);
-    u->done = block_let_go(c, buf_bytes(&text));
+    bool done = block_let_go(c, buf_bytes(&text));
     FOR_PARTS(p, conn_unblock)
-    u->done = u->done || p->conn_unblock(c, bytes_view(text.data, u->by_error ? text.len : 0));
-    if (u->done && u->by_error) shard_count_error(&c->worker->shard, text.data, text.len);
+    done = done || p->conn_unblock(c, bytes_view(text.data, by_error ? text.len : 0));
+    if (done && by_error) shard_count_error(&c->worker->shard, text.data, text.len);
     buf_free(&text);
+    return done;
 }
 
-static void unblock_part(struct worker *w, void *arg, struct buf *out)
+static void unblock_one(struct conn *c, void *ctx)
 {
-    struct unblock mine = *(const struct unblock *)arg;
-    worker_each_conn(w, unblock_one, &mine);
-    if (mine.done) buf_add_byte(out, 1);
+    struct visit *v = ctx;
+    if (c->id == v->survey->id && client_unblock(c, v->survey->by_error)) buf_add_byte(v->out, 1);
 }
 
-static void unblock_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void unblock_part(struct worker *w, void *survey, struct buf *out)
 {
-    int64_t unblocked = 0;
-    for (uint32_t i = 0; i < count; i++)
-        unblocked += (int64_t)parts[i].len;
-    reply_i64(c->reply, unblocked);
-    mem_free(MEM_EXEC, arg, sizeof(struct unblock));
+    worker_each_conn(w, unblock_one, &(struct visit){survey, out});
 }
 
 void client_run_unblock(struct call *c)
 {
-    struct unblock u = {.by_error = c->argc == 4 && bytes_is(c->argv[3], "error")};
+    bool by_error = c->argc == 4 && bytes_is(c->argv[3], "error");
     int64_t id;
     if (c->argc > 4) {
         reply_errorf(c->reply,
                      "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try CLIENT "
                      "HELP.",
                      (int)c->argv[1].len, (const char *)c->argv[1].data);
-    } else if (c->argc == 4 && !u.by_error && !bytes_is(c->argv[3], "timeout")) {
+    } else if (c->argc == 4 && !by_error && !bytes_is(c->argv[3], "timeout")) {
         reply_error(c->reply, "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
     } else if (!num_parse_i64(c->argv[2], &id)) {
         reply_error(c->reply, ERR_NOT_INT);
     } else {
-        struct unblock *arg = mem_alloc(MEM_EXEC, sizeof *arg);
-        u.id = (uint64_t)id;
-        *arg = u;
-        worker_everywhere(c, unblock_part, unblock_join, arg);
+        struct survey *s = survey_new(c, NULL);
+        s->id = (uint64_t)id;
+        s->by_error = by_error;
+        worker_everywhere(c, unblock_part, count_join, s);
     }
 }

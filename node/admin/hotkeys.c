@@ -487,12 +487,12 @@ static void run_get(struct call *c)
 
 // clang-format off
 static const struct cmd_spec subs[] = {
-    {.name = "GET", .run_conn = run_get, .arity = 2, SUB, .preset = PRESET_ADMIN, .complexity = "O(K), K the number of keys returned", .summary = "Returns the keys that took the most.", .syntax = "", .tips = "nondeterministic_output request_policy:special response_policy:special"},
+    {.name = "GET", .run_conn = run_get, .arity = 2, SUB, .preset = PRESET_ADMIN, .proxy = VIA_ONE_GROUP, .complexity = "O(K), K the number of keys returned", .summary = "Returns the keys that took the most.", .syntax = "", .tips = "nondeterministic_output request_policy:special response_policy:special"},
     {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .group = "server", .preset = PRESET_ADMIN, .script = IN_SCRIPT_RUNS, .since = "8.6.1", .complexity = "O(1)", .summary = "Returns helpful text about the subcommands.", .syntax = ""},
-    {.name = "RESET", .run_conn = run_reset, .arity = 2, SUB, .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Discards the collected statistics.", .syntax = "", .tips = "request_policy:special"},
-    {.name = "START", .run_conn = run_start, .arity = -2, SUB, .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Begins to look for the keys that take the most.",
+    {.name = "RESET", .run_conn = run_reset, .arity = 2, SUB, .preset = PRESET_ADMIN, .proxy = VIA_ONE_GROUP, .complexity = "O(1)", .summary = "Discards the collected statistics.", .syntax = "", .tips = "request_policy:special"},
+    {.name = "START", .run_conn = run_start, .arity = -2, SUB, .preset = PRESET_ADMIN, .proxy = VIA_ONE_GROUP, .complexity = "O(1)", .summary = "Begins to look for the keys that take the most.",
      .syntax = "METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio] [SLOTS count slot [slot ...]]", .tips = "request_policy:special"},
-    {.name = "STOP", .run_conn = run_stop, .arity = 2, SUB, .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Stops looking.", .syntax = "", .tips = "request_policy:special"},
+    {.name = "STOP", .run_conn = run_stop, .arity = 2, SUB, .preset = PRESET_ADMIN, .proxy = VIA_ONE_GROUP, .complexity = "O(1)", .summary = "Stops looking.", .syntax = "", .tips = "request_policy:special"},
 };
 static const struct cmd_spec rows[] = {
     {.name = "HOTKEYS", .arity = -2, .group = "server", .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN, .since = "8.6.0", .complexity = "Depends on subcommand.", .summary = "A container for commands about hot keys.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},

@@ -5,6 +5,8 @@
 #include <stdio.h>
 
 #include "node/commands.h"
+#include "node/one_address.h"
+#include "node/sentinel_port.h"
 #include "shard/resp/fields.h"
 
 /* ---- sums over the shards */
@@ -123,8 +125,16 @@ static void run_info(struct call *c)
         parts[i].write(&w, &t);
     }
     if (c->argc > 1) write_named_engines(c, &w, &t);
+    if (c->conn != NULL && (call_conn(c)->flags & CONN_SENTINEL_PORT) &&
+        wanted(c, &(struct part){.section = "Sentinel", .by_default = true}))
+        sentinel_info(call_conn(c), &w);
+    size_t start = c->reply->out->len;
     reply_verbatim(c->reply, "txt", buf_bytes(&text));
     buf_free(&text);
+    if (proxy_needs_shares(c) && proxy_searches_other_nodes(call_conn(c)->worker) &&
+        wanted(c, &(struct part){.section = "Keyspace", .by_default = true}))
+        proxy_add_shares(c, start, MERGE_KEYSPACE,
+                         BYTES_LIT("*2\r\n$4\r\nINFO\r\n$8\r\nkeyspace\r\n"));
 }
 
 // clang-format off

@@ -22,6 +22,10 @@ bool catalog_takes(const struct conn *c, const struct request *rq);
  * the catalog. The request then needs no slot and no primary. */
 void catalog_take(struct request *rq);
 
+/* Returns true if a flush in that workspace, or outside all, has indexes or dictionaries to drop. */
+bool catalog_has_flushable(struct bytes scope);
+cmd_run_conn catalog_run_flushed; /* Drops them. Argument 1 is the workspace's prefix. */
+
 /* Returns true if this node has just become a primary and is still bringing its libraries up to
  * date. A call of a function must then be postponed. */
 bool catalog_functions_lag(const struct worker *w);

@@ -183,6 +183,22 @@ void users__put_edited(struct plan *p, const struct def *user, const struct byte
                        uint32_t count);
 bool users__was_password(const struct plan *p, struct bytes name, struct bytes hash);
 
+/* ---- The cluster's tag rules (tags.c), and their adoption by this node (adopt.c). */
+
+bool tags__init(void); /* Called on the main thread. On false it has logged the reason. */
+bool tags__go_on(struct worker *w); /* Returns true if the node's rules are the cluster's. */
+cmd_run_conn tags__run;
+/* Works toward the rules `target`, and returns true once they are in force and in the WAL. Keys
+ * that `rival` places elsewhere stay fenced. Without `may_begin` it only raises the fence. */
+bool adopt__go_on(struct worker *w, const struct tag_rules *target, const struct tag_rules *rival,
+                  bool may_begin);
+bool adopt__aims_at(const struct tag_rules *rules);
+const char *adopt__obstacle(void); /* Returns a key that is in the way, or NULL. */
+bool adopt__slots_are_moving(const struct slotmap *m);
+/* Every worker calls these two functions. */
+bool adopt__is_due(const struct worker *w);
+void adopt__take_part(struct worker *w);
+
 /* ---- Merging definitions that this node has and the Raft log lacks (merge.c). */
 
 /* `first` means that the node has never merged its definitions with this cluster's. */

@@ -142,6 +142,8 @@ static const struct cmd_spec subs[] = {
      .summary = "Shows or removes the settings of the whole cluster, and the definitions that a merge has set aside.", .syntax = "<SETTINGS | UNSET name | ASIDE | DISCARD | LOCAL>"},
     {.name = "ROTATESECRET", .run_conn = run_rotate_secret, .arity = 2, ADMIN, .complexity = "O(1)",
      .summary = "Generates a new secret for the cluster's members. The previous one stays valid.", .syntax = ""},
+    {.name = "TAGRULES", .run_conn = tags__run, .arity = -3, ADMIN, .complexity = "O(N) for ADD and DEL, N the keys of the cluster", .tips = "nondeterministic_output",
+     .summary = "Adds, removes or lists the rules that keep all keys of a prefix in one slot.", .syntax = "<ADD rule | DEL rule | LIST>"},
 };
 static const struct cmd_spec rows[] = {
     {.name = "CLUSTER", .subs = subs, .subs_count = COUNT_OF(subs)},

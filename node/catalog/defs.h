@@ -25,8 +25,10 @@ enum def_kind {
     DEF_ROTATION = 'o',
     /* Occurs only under DEF_DROPPED, for a password that a user once had. */
     DEF_PASSWORD = 'p',
-    DEF_RULE = 'r',      /* A key prefix and its retention in milliseconds. */
-    DEF_SYNONYMS = 's',  /* The index, then the sorted "group\0word" entries of one bucket. */
+    DEF_RULE = 'r',     /* A key prefix and its retention in milliseconds. */
+    DEF_SYNONYMS = 's', /* The index, then the sorted "group\0word" entries of one bucket. */
+    /* "", the tag rules, the wanted ones, the ids of the awaited members, and the last obstacle. */
+    DEF_TAGS = 't',
     DEF_USER = 'u',      /* The words that acl_each_user() gives. */
     DEF_WORKSPACE = 'w', /* The workspace's prefix and the arguments of WS CREATE. */
     /* A tombstone: the name, and "DD" if the documents of an index are deleted too. */

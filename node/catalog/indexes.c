@@ -3,8 +3,10 @@
  * commands later carry out the change on each primary. */
 #include "engines/search/index/past.h"
 #include "engines/search/records.h"
+#include "engines/search/settings.h"
 #include "engines/search/text/words.h"
 #include "node/catalog/catalog_priv.h"
+#include "shard/base/scope.h"
 
 /* Finds an index by its name or an alias. */
 static const struct def *look(const struct plan *p, struct bytes name)
@@ -106,6 +108,45 @@ void indexes__drop(struct plan *p)
         p->destroys = deletes;
         reply_ok(p->reply);
     }
+}
+
+/* ---- What a flush at the one address takes along, as search_flush_scope() does on one node. */
+
+static bool goes_with_flush(const struct def *d, struct bytes scope)
+{
+    if (!search_settings.flush_drops || !bytes_equal(scope_of(d->words[0]), scope)) return false;
+    if (def_kind(d) == DEF_WORDS) return true;
+    struct buf why = {.tag = MEM_CLUSTER};
+    struct definition *def = definition_new(0, 0, d->words, d->count, &why);
+    bool goes = def != NULL && def->retain_ms == 0;
+    if (def != NULL) definition_free(def);
+    buf_free(&why);
+    return goes;
+}
+
+bool catalog_has_flushable(struct bytes scope)
+{
+    struct defs *all = log__newest();
+    bool has = false;
+    if (all == NULL) return false;
+    EACH_DEF(d, defs_of(all, DEF_INDEX)) has = has || goes_with_flush(d, scope);
+    EACH_DEF(d, defs_of(all, DEF_WORDS)) has = has || goes_with_flush(d, scope);
+    defs_release(all);
+    return has;
+}
+
+static void drop_flushed(struct plan *p)
+{
+    EACH_DEF(d, defs_of(p->base, DEF_INDEX))
+    if (goes_with_flush(d, p->argv[1])) indexes__remove(p, d);
+    EACH_DEF(d, defs_of(p->base, DEF_WORDS)) if (goes_with_flush(d, p->argv[1])) plan__drop(p, d);
+    reply_ok(p->reply);
+}
+
+void catalog_run_flushed(struct call *c)
+{
+    static const struct change_kind kind = {.plan = drop_flushed, .is_data = true};
+    change__send(c, &kind);
 }
 
 /* ---- The planners for aliases. */

@@ -99,7 +99,7 @@ static void take_newest(void)
     defs_release(old);
 }
 
-static void catch_up(struct worker *w)
+static void catch_up(struct worker *w, bool has_tag_rules)
 {
     const struct defs *want = catalog__wanted;
     struct progress now = told;
@@ -109,7 +109,7 @@ static void catch_up(struct worker *w)
     if (has_users) rotation__go_on();
     data__go_on(w);
     bool fails = data__progress(&now) != NULL;
-    has_caught_up |= want->confirmed && memory__has_merged(MERGED_USERS) &&
+    has_caught_up |= want->confirmed && has_tag_rules && memory__has_merged(MERGED_USERS) &&
                      memory__has_merged(MERGED_DATA) && !now.data_failed &&
                      now.node == want->generation && now.data == want->generation;
     cluster_definitions.pending = !has_caught_up || fails;
@@ -128,18 +128,20 @@ static bool has_work(const struct worker *w)
 static void go_on(struct worker *w)
 {
     if (unlikely(owes_review(w))) review(w);
+    if (unlikely(adopt__is_due(w))) adopt__take_part(w);
     if (likely(!has_work(w))) return;
     has_news = false;
     take_newest();
     if (catalog__wanted == NULL) return;
-    if (catalog__wanted->level >= CATALOG_LEVEL && !node.stopping) catch_up(w);
+    bool has_tag_rules = tags__go_on(w);
+    if (catalog__wanted->level >= CATALOG_LEVEL && !node.stopping) catch_up(w, has_tag_rules);
     secret__go_on();
     change__go_on();
 }
 
 static bool pending(const struct worker *w)
 {
-    return owes_review(w) || has_work(w);
+    return owes_review(w) || adopt__is_due(w) || has_work(w);
 }
 
 /* Wakes the catalog once a second, to retry failures and because the keys of the bus also depend
@@ -189,7 +191,7 @@ static bool init(void)
     workspace_is_defined = has_workspace;
     requests__init();
     memory__init();
-    return true;
+    return tags__init();
 }
 
 const struct worker_part catalog_part = {.state_bytes = sizeof(struct catalog_worker),

@@ -9,11 +9,13 @@
 #include "engines/search/version.h"
 #include "node/cluster/bus.h"
 #include "node/cluster/cluster_priv.h"
+#include "node/cluster/fence.h"
 #include "node/cluster/group.h"
 #include "node/cluster/links.h"
 #include "node/cluster/sizes.h"
 #include "node/cluster/watchdog.h"
 #include "node/migration/migration.h"
+#include "node/one_address.h"
 #include "node/replication/group/flow.h"
 #include "shard/base/log.h"
 #include "shard/exec/engine_key.h"
@@ -177,6 +179,12 @@ bool cluster_crosses_slots(const struct slotmap *m)
     return route_crosses_slots(m, &rules);
 }
 
+bool cluster_is_primary(const struct worker *w)
+{
+    uint16_t group = w->map->nodes[w->map_me].group;
+    return group == SLOTMAP_NONE || w->map->groups[group].primary == w->map_me;
+}
+
 bool cluster_has_other_groups(const struct worker *w)
 {
     uint16_t group = w->map->nodes[w->map_me].group;
@@ -226,8 +234,9 @@ static const char *refused_change(const struct worker *w, const struct request *
 }
 
 /* Returns why this node may not run a request although it has the keys that it names, or NULL. */
-static const char *refused(const struct worker *w, const struct request *rq)
+static const char *refused(struct worker *w, const struct request *rq)
 {
+    if (unlikely(cluster_fence.is_up) && fence_holds(w, rq)) return FENCE_ERROR;
     if (unlikely(rq->spec->any_key != NULL) && rq->spec->any_key(rq->argv, rq->argc) &&
         (cluster_has_other_groups(w) || !cluster_opts.cross_slot))
         return "ERR BY option of SORT denied in cluster mode when keys formed by the pattern may "
@@ -237,7 +246,7 @@ static const char *refused(const struct worker *w, const struct request *rq)
 
 const char *cluster_refuses(const struct request *rq)
 {
-    const struct worker *w = worker_self();
+    struct worker *w = worker_self();
     int64_t db;
     if (w->map == NULL) return NULL;
     if ((rq->spec->traits & TRAIT_SELECTS_DB) && w->map->level < ONE_ADDRESS_LEVEL &&
@@ -286,6 +295,23 @@ struct cluster_client cluster_client_of(const struct conn *c)
                                    .tls = (c->flags & CONN_TLS) != 0};
 }
 
+void cluster_reply_route(const struct conn *c, enum route r, uint16_t slot, struct reply *reply)
+{
+    const struct slotmap *m = c->worker->map;
+    if ((c->flags & CONN_TXN) && (r == ROUTE_MOVED || r == ROUTE_ASK) &&
+        m->level >= ONE_ADDRESS_LEVEL)
+        cluster_proxy.reply_in_txn(c, slot, reply);
+    else
+        route_reply(r, m, slot, cluster_client_of(c), reply);
+}
+
+/* At the one address a shard channel belongs to no node. */
+static bool has_slots(const struct conn *c, const struct cmd_spec *spec)
+{
+    if (unlikely(spec->flags & CMD_PUBSUB) && proxy_is_one_address(c)) return false;
+    return spec->keys.first > 0 || spec->key_specs_count > 0;
+}
+
 /* Returns true if the request should wait instead of getting CLUSTERDOWN. A restarted node is
  * confirmed by the Raft log within moments, and can then serve or redirect. The wait is limited
  * like that of a primary without a lease. */
@@ -299,7 +325,7 @@ bool cluster_admits(struct conn *c, const struct request *rq, struct reply *repl
 {
     struct worker *w = c->worker;
     const struct cmd_spec *spec = rq->spec;
-    bool has_keys = spec->keys.first > 0 || spec->key_specs_count > 0;
+    bool has_keys = has_slots(c, spec);
     if (!has_keys && (spec->flags & CMD_WRITE) == 0) return true;
     uint16_t slot = 0;
     enum route r = has_keys ? route(w, rq, &slot) : ROUTE_HERE;
@@ -310,7 +336,7 @@ bool cluster_admits(struct conn *c, const struct request *rq, struct reply *repl
     } else if (awaits_confirmation(w, r)) {
         flow_postpone(c);
     } else {
-        route_reply(r, w->map, slot, cluster_client_of(c), reply);
+        cluster_reply_route(c, r, slot, reply);
         stat_bump(&w->shard.cmd_stats[spec->id].rejected, 1);
     }
     return false;
@@ -351,16 +377,19 @@ bool cluster_admits_next(const struct conn *c, const struct request *rq, uint16_
     uint16_t own = *slot;
     /* The command may have been queued before CLUSTER ENABLE. */
     const char *refusal = refused(w, rq);
+    if (unlikely(cluster_fence.was_ever_up) && request_has_key(rq) &&
+        rq->key.slot != slot_of_key(rq->argv[rq->spec->keys.first]))
+        refusal = "TRYAGAIN The tag rules have changed since this transaction was queued";
     if (refusal != NULL) {
         reply_error(reply, refusal);
         return false;
     }
-    if (rq->spec->keys.first == 0 && rq->spec->key_specs_count == 0) return true;
+    if (!has_slots(c, rq->spec)) return true;
     enum route r = route_inside(w, rq, &own);
     if (r == ROUTE_HERE && *slot != SLOTMAP_NONE && own != *slot && !cluster_crosses_slots(w->map))
         r = ROUTE_CROSSSLOT;
     if (r != ROUTE_HERE) {
-        route_reply(r, w->map, own, cluster_client_of(c), reply);
+        cluster_reply_route(c, r, own, reply);
         return false;
     }
     *slot = own;

@@ -104,13 +104,20 @@ uint64_t cluster_keys(void);
 uint64_t cluster_slot_keys(const struct shard *s, uint16_t slot);
 /* Returns true if another group owns slots or may hold keys of a marked slot. */
 bool cluster_has_other_groups(const struct worker *w);
+bool cluster_is_primary(const struct worker *w); /* By the slot map. Also true without a group. */
 /* Returns true if a request may use keys in several slots of one group. */
 bool cluster_crosses_slots(const struct slotmap *m);
-/* node/proxy sets these functions. Where this node would answer MOVED, they forward the request
- * instead and return true, if the client uses the one address. */
+/* node/proxy sets these functions. */
 extern struct cluster_proxy {
+    /* Where this node would answer MOVED, these two forward the request instead and return true, if
+     * the client uses the one address. */
     bool (*takes_request)(struct conn *c, const struct request *rq);
     bool (*takes_blocked)(struct conn *c); /* For the request in which c is blocked. */
+    /* For a connection inside a TXN: txn_reply_not_here() and txn_fence() of node/txn/txn.h. */
+    void (*reply_in_txn)(const struct conn *c, uint16_t slot, struct reply *reply);
+    void (*fence_txn)(struct conn *c);
+    /* Replies pairs of a tag rule and the number of refused requests that it would have let run. */
+    void (*suggest_rules)(struct reply *reply);
 } cluster_proxy;
 void cluster_self(struct ctl_self *out); /* Fills in what this node announces, from the settings. */
 /* Copies the control thread's latest report on the Raft log. */
@@ -120,6 +127,8 @@ struct route_rules cluster_rules(void);
  * `tls` says whether the client is connected over TLS. Free it with cluster_view_close(). */
 struct cluster_view cluster_view_open(const struct worker *w, bool tls);
 void cluster_view_close(const struct cluster_view *v);
+/* Replies the redirect or error for a request of c that cannot run here. */
+void cluster_reply_route(const struct conn *c, enum route r, uint16_t slot, struct reply *reply);
 /* Describes the client for route_reply(). */
 struct cluster_client cluster_client_of(const struct conn *c);
 /* The replication offset that this node reports to others; 0 marks a replica without data. Any

@@ -755,6 +755,8 @@ static void run_help(struct call *c)
         "    Show or remove settings of the whole cluster, and definitions that lost a merge.",
         "ROTATESECRET",
         "    Draw a new secret for the members of the cluster.",
+        "TAGRULES (ADD <rule>|DEL <rule>|LIST)",
+        "    Change or show the rules that keep all keys of a prefix in one slot.",
         "UPGRADE (STATUS|FINISH)",
         "    Show the feature levels of the cluster and its nodes, or raise that of the cluster.",
         "LINKS",

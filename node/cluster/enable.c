@@ -44,6 +44,7 @@ static void switch_settings(void)
 {
     config.cluster_enabled = true;
     search_settings.in_cluster = true;
+    conn_choose_cluster_ids();
     if (config__source_of("cluster-mode") == FROM_PRESET) cluster_opts.mode = CLUSTER_MODE_PROXY;
 }
 

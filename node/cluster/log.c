@@ -6,6 +6,7 @@
  * are signalled through the same counter as new slot maps, so the request path checks only that
  * one. */
 #include "node/cluster/cluster.h"
+#include "node/one_address.h"
 
 #include <semaphore.h>
 #include <stdio.h>
@@ -388,7 +389,8 @@ static const char *admit_call(struct worker *w, const struct request *rq, bool w
     if (unlikely(rq->spec->proxy == VIA_CATALOG) && w->map != NULL && w->map->level >= 2)
         return "ERR A script cannot change indexes or dictionaries in a cluster, where they belong "
                "to all nodes. Send this command by itself";
-    return cluster_refuses(rq);
+    const char *error = rq->access & ACCESS_ONE_ADDRESS ? proxy_refuses_call(w, rq) : NULL;
+    return error != NULL ? error : cluster_refuses(rq);
 }
 
 /* Waits for the handover before a shutdown. Another SIGTERM or SIGINT ends the wait. */

@@ -24,7 +24,7 @@ struct config {
     uint32_t bind_count;
     uint32_t port, tls_port; /* 0 means no listener. */
     /* Clients of these ports are served in proxy mode. 0 means no listener. */
-    uint32_t proxy_port, proxy_tls_port;
+    uint32_t proxy_port, proxy_tls_port, sentinel_port;
     bool tls_replication;
     char unixsocket[108];
     uint32_t unixsocketperm;  /* 0 leaves the mode to the umask. */

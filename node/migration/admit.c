@@ -5,6 +5,7 @@
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch.h"
 #include "node/migration/migration_priv.h"
+#include "node/one_address.h"
 #include "node/pubsub/subscribers.h"
 #include "shard/journal/record.h"
 
@@ -116,7 +117,7 @@ static enum migration_verdict reject(struct conn *c, const struct request *rq, c
     if (error != NULL)
         reply_error(&reply, error);
     else
-        route_reply(route, c->worker->map, slot, cluster_client_of(c), &reply);
+        cluster_reply_route(c, route, slot, &reply);
     stat_bump(&shard->cmd_stats[rq->spec->id].rejected, 1);
     shard_count_error(shard, reply.out->data + start, reply.out->len - start);
     conn_reply_end(c, &reply, start);
@@ -330,6 +331,6 @@ void migration__redirect(struct conn *c, const struct migration_worker *before)
 {
     assert(worker_is_self(c->worker) && before->map != c->worker->map);
     struct departure d = {.before = before, .worker = c->worker, .channels.tag = MEM_REPLY};
-    if (channel_count(c, CHANNEL_SHARD) > 0) unsubscribe(c, &d);
+    if (channel_count(c, CHANNEL_SHARD) > 0 && !proxy_is_one_address(c)) unsubscribe(c, &d);
     if (block_waits(c)) release_blocked(c, &d);
 }

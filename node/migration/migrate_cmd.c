@@ -247,7 +247,7 @@ static const struct cmd_key_spec key_specs[] = {
 
 // clang-format off
 static const struct cmd_spec rows[] = {
-    {.name = "MIGRATE", .run_conn = run_migrate, .arity = -6, .flags = CMD_WRITE | CMD_MOVABLE_KEYS | CMD_NO_MULTI | CMD_NOSCRIPT, .acl = ACL_KEYSPACE | ACL_DANGEROUS,
+    {.name = "MIGRATE", .run_conn = run_migrate, .proxy = VIA_SLOT, .arity = -6, .flags = CMD_WRITE | CMD_MOVABLE_KEYS | CMD_NO_MULTI | CMD_NOSCRIPT, .acl = ACL_KEYSPACE | ACL_DANGEROUS,
      .keys = {3, 3, 1}, .key_specs = key_specs, .key_specs_count = COUNT_OF(key_specs), .find_keys = find_keys, .preset = PRESET_ADMIN, .temporal = HISTORY_RECORDED, .traits = TRAIT_SENDS_KEYS, .secrets = {.from = 2, .holds = follows_auth},
      .group = "generic", .since = "2.6.0", .complexity = "O(N), N the bytes of the values, on both nodes", .tips = "nondeterministic_output",
      .summary = "Moves keys to another node.",

@@ -1,10 +1,11 @@
 /* node/migration/migration.c: connects slot migration to the workers' event loops. Each worker
  * derives the slot states from its map, and publishes the map's version once all requests
  * admitted under older maps have run. */
-#include "node/dispatch/dispatch.h"
-#include "node/migration/migration_priv.h"
+#include "node/migration/migration.h"
 
 #include "engines/temporal/temporal.h"
+#include "node/dispatch/dispatch.h"
+#include "node/migration/migration_priv.h"
 
 bool migration_moving[SHARDS_MAX];
 static _Atomic uint64_t open_workers; /* Bit mask of the workers that can be woken. */

@@ -21,6 +21,7 @@
 #include "engines/search/loading.h"
 #include "engines/temporal/temporal.h"
 #include "node/cluster/cluster.h"
+#include "node/cluster/fence.h"
 #include "node/config/config.h"
 #include "node/migration/migration.h"
 #include "node/persistence/bypass.h"
@@ -209,6 +210,8 @@ void load_tell(uint64_t bytes)
 static bool load_data(struct io *io, const sigset_t *signals, bool *failed_out)
 {
     if (!open_logs(io, signals, failed_out)) return false;
+    struct tag_rules tags = journal_tag_rules(node.journal_set);
+    slot_set_rules(&tags);
     enter_phase(NODE_REPLAYS);
     *failed_out = !wait_workers(signals, "replaying") && !atomic_load(&node.stopping);
     if (*failed_out || atomic_load(&node.stopping)) return false;
@@ -235,6 +238,8 @@ static bool load_node(struct io *io, const sigset_t *signals, bool *failed_out)
     if (config.appendonly && !load_data(io, signals, failed_out)) return false;
     *failed_out = !load_step(NODE_OPENS, signals, "opening") && !atomic_load(&node.stopping);
     if (*failed_out || atomic_load(&node.stopping)) return false;
+    /* A dump has no slots, so its keys must be placed by the cluster's rules. */
+    if (config.cluster_enabled && cluster_keys() == 0) cluster_take_tag_rules();
     *failed_out = !import_run(io, signals) && !atomic_load(&node.stopping);
     if (*failed_out || atomic_load(&node.stopping)) return false;
     *failed_out = !load_step(NODE_READIES, signals, "preparing") && !atomic_load(&node.stopping);

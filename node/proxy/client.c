@@ -2,12 +2,15 @@
  * and timer callbacks only put a client on the ready list. Jobs complete in one place, go_on(),
  * at the start of an event-loop iteration. */
 #include "node/dispatch/ask_held.h"
-#include "node/proxy/proxy_priv.h"
+#include "node/proxy/link.h"
+#include "node/txn/txn.h"
 #include "shard/exec/engines.h"
 
-void proxy__wake(void *client)
+/* How long replies may wait for later ones of their pipeline. */
+#define LINGER_MS 2u
+
+void proxy__wake(struct proxy_client *p)
 {
-    struct proxy_client *p = client;
     assert(worker_is_held(p->worker));
     struct proxy_worker *pw = part_state(p->worker, proxy);
     if (p->ready) return;
@@ -21,12 +24,37 @@ static void on_retry(struct timer *t)
     proxy__wake(container_of(t, struct proxy_client, retry));
 }
 
+static void end_linger(struct conn *c)
+{
+    if (c == NULL || !(c->flags & CONN_LINGERS)) return;
+    c->flags &= ~(uint32_t)CONN_LINGERS;
+    conn__dirty(c);
+}
+
+static void on_linger(struct timer *t)
+{
+    struct proxy_client *p = container_of(t, struct proxy_client, linger);
+    p->has_lingered = true;
+    proxy__wake(p);
+}
+
+void proxy__linger(struct proxy_client *p)
+{
+    if (p->conn->out.len == 0) p->has_lingered = false;
+    if (p->has_lingered) return;
+    p->conn->flags |= CONN_LINGERS;
+    if (!timer_armed(&p->linger)) reactor_arm(&p->worker->shard.reactor, &p->linger, LINGER_MS);
+}
+
 struct proxy_client *proxy__client(struct conn *c)
 {
     if (proxy__of(c) != NULL) return proxy__of(c);
     struct proxy_client *p = mem_alloc(MEM_CONN, sizeof *p);
-    *p = (struct proxy_client){
-        .worker = c->worker, .conn = c, .retry.fire = on_retry, .watch.keys = NOWHERE};
+    *p = (struct proxy_client){.worker = c->worker,
+                               .conn = c,
+                               .retry.fire = on_retry,
+                               .linger.fire = on_linger,
+                               .watch.keys = NOWHERE};
     c->part[CONN_PART(proxy)] = p;
     return p;
 }
@@ -35,6 +63,7 @@ static void conn_closed(struct conn *c)
 {
     struct proxy_client *p = proxy__of(c);
     if (p == NULL) return;
+    listeners__set_peer(p, false);
     c->part[CONN_PART(proxy)] = NULL;
     p->conn = NULL;
     proxy__wake(p);
@@ -44,16 +73,19 @@ static void go_on(struct worker *w)
 {
     struct proxy_worker *pw = part_state(w, proxy);
     dial__take(w);
+    links__poll(w);
+    listeners__follow_map(w);
     while (pw->ready != NULL) {
         struct proxy_client *p = pw->ready;
         pw->ready = p->next_ready;
         p->ready = false;
         upstreams__poll(p);
         jobs__advance(p);
-        upstreams__flush(p);
+        if (p->jobs == NULL || p->has_lingered) end_linger(p->conn);
         if (p->conn != NULL || p->ready) continue;
         assert(p->jobs == NULL && p->upstreams == NULL && p->in_flight == 0 && p->unsent == 0);
         timer_cancel(w->shard.reactor.timers, &p->retry);
+        timer_cancel(w->shard.reactor.timers, &p->linger);
         mem_free(MEM_CONN, p, sizeof *p);
     }
 }
@@ -61,25 +93,29 @@ static void go_on(struct worker *w)
 static bool pending(const struct worker *w)
 {
     const struct proxy_worker *pw = part_state(w, proxy);
-    return pw->ready != NULL || dial__pending(w);
+    return pw->ready != NULL || pw->links_are_due || dial__pending(w);
 }
 
 static void cron_of_conn(struct conn *c, void *unused)
 {
     (void)unused;
     if (proxy__of(c) != NULL) upstreams__cron(proxy__of(c));
+    listeners__cron(c);
 }
 
 static void cron(struct worker *w, int64_t now_ms)
 {
     (void)now_ms;
-    if (w->map != NULL) worker_each_conn(w, cron_of_conn, NULL);
+    if (w->map == NULL) return;
+    worker_each_conn(w, cron_of_conn, NULL);
+    links__cron(w);
 }
 
 static bool init(void)
 {
     peer__init();
-    cluster_proxy = (struct cluster_proxy){route__takes_request, route__takes_blocked};
+    cluster_proxy = (struct cluster_proxy){route__takes_request, route__takes_blocked,
+                                           txn_reply_not_here, txn_fence, suggest__reply};
     engine_set_ask(proxy_ask);
     ask_reaches_other_nodes = proxy_searches_other_nodes;
     return true;
@@ -87,6 +123,7 @@ static bool init(void)
 
 static bool open_part(struct worker *w)
 {
+    buf_init(&((struct proxy_worker *)part_state(w, proxy))->scratch, MEM_CONN);
     dial__listen(w, true);
     return true;
 }
@@ -96,6 +133,8 @@ static void close_part(struct worker *w)
     struct proxy_worker *pw = part_state(w, proxy);
     dial__listen(w, false);
     go_on(w);
+    links__close(w);
+    buf_free(&pw->scratch);
     if (pw->fragment_of_slot != NULL)
         mem_free(MEM_CLUSTER, pw->fragment_of_slot,
                  SPLIT_TABLE_SIZE * sizeof *pw->fragment_of_slot);
@@ -110,6 +149,8 @@ const struct worker_part proxy_part = {.state_bytes = sizeof(struct proxy_worker
                                        .cluster_only = true,
                                        .open = open_part,
                                        .go_on = go_on,
+                                       .replies_sent = links__flush,
+                                       .conn_unblock = upstreams__unblock,
                                        .pending = pending,
                                        .cron = cron,
                                        .conn_closed = conn_closed,

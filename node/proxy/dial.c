@@ -1,13 +1,11 @@
-/* node/proxy/dial.c: gets an upstream its socket. The control thread dials the other node's bus
- * port, and at both ends the bus hands the connection to a worker. A node connects to itself
- * through a socket pair. */
+/* node/proxy/dial.c: gets a link its socket. The control thread dials the other node's bus
+ * port, and at both ends the bus hands the connection to a worker. */
 #include <unistd.h>
 
 #include "node/cluster/cluster.h"
 #include "node/cluster/links.h"
-#include "node/proxy/proxy_priv.h"
+#include "node/proxy/link.h"
 #include "node/replication/group/flow.h"
-#include "shard/rt/sock.h"
 #include "shard/rt/tls.h"
 
 /* The bus drops handshakes beyond BUS_STRANGERS_MAX, so a burst of new clients dials only a few
@@ -21,7 +19,8 @@ struct dial {
     struct loop_post post;
     struct topo_id node;
     bool repeated;
-    uint64_t tag; /* The tag is serial << 32 | (connection index * SHARDS_MAX + worker). */
+    uint32_t kind;
+    uint64_t tag; /* The tag is serial << 32 | worker. */
 };
 struct arrival {
     struct inbox_link link;
@@ -54,7 +53,7 @@ static void on_bulk(const struct bus_bulk *bulk)
 {
     assert(worker_is_self(NULL));
     static uint32_t accepted;
-    if (bulk->kind != BUS_KIND_PROXY) {
+    if (bulk->kind != BUS_KIND_PROXY && !bus_kind_is_link(bulk->kind)) {
         flow_take_bulk(bulk);
         return;
     }
@@ -64,7 +63,9 @@ static void on_bulk(const struct bus_bulk *bulk)
     }
     for (uint32_t i = 0; i < DIALS_AT_ONCE; i++)
         if (turns[i].tag == bulk->tag) turns[i].until_ms = 0;
-    uint32_t to = bulk->tag != 0 ? (uint32_t)bulk->tag % SHARDS_MAX : accepted++ % node.shards;
+    /* A node uses its first workers while its load is light, and so then does this one. */
+    uint32_t to = bus_kind_is_link(bulk->kind) ? bulk->kind - BUS_KIND_LINK : accepted++;
+    to = bulk->tag != 0 ? (uint32_t)bulk->tag : to % node.shards;
     assert(to < node.shards);
     (void)pthread_mutex_lock(&listens_lock);
     if (listens[to]) {
@@ -84,10 +85,9 @@ static void dial_oldest(struct loop *l)
     waiting = d->next;
     if (waiting == NULL) waiting_tail = &waiting;
     if (loop_link(l, d->node) || loop_may_reach(l, d->node))
-        bus_dial_bulk(loop_bus(l), d->node, BUS_KIND_PROXY, d->tag);
+        bus_dial_bulk(loop_bus(l), d->node, d->kind, d->tag);
     else
-        on_bulk(&(struct bus_bulk){
-            .kind = BUS_KIND_PROXY, .node.id = d->node, .tag = d->tag, .fd = -1});
+        on_bulk(&(struct bus_bulk){.kind = d->kind, .node.id = d->node, .tag = d->tag, .fd = -1});
     mem_free(MEM_CLUSTER, d, sizeof *d);
 }
 
@@ -131,52 +131,42 @@ void dial__listen(struct worker *w, bool on)
     (void)pthread_mutex_unlock(&listens_lock);
 }
 
-static void dial_self(struct upstream *u)
+void dial__start(struct proxy_link *l)
 {
-    int fds[2];
-    u->lost = sock_pair(fds) != 0;
-    if (u->lost) return;
-    (void)peer__open(u->client->worker, &(struct bus_bulk){.fd = fds[0]});
-    upstream__connected(u, &(struct bus_bulk){.fd = fds[1]});
-}
-
-void dial__start(struct upstream *u)
-{
-    assert(u->link == NULL);
-    struct worker *w = u->client->worker;
+    struct worker *w = l->worker;
     struct proxy_worker *pw = part_state(w, proxy);
-    bool repeated = u->tag != 0;
-    if (!repeated)
-        u->tag = (uint64_t)(pw->dials++ % INT32_MAX + 1) << 32 |
-                 (u->client->conn->index * SHARDS_MAX + w->index);
-    if (node.stopping) {
-        u->lost = true;
-    } else if (topo_id_equal(u->node, w->map->nodes[w->map_me].info.id)) {
-        dial_self(u);
-    } else {
-        struct dial *d = mem_alloc(MEM_CLUSTER, sizeof *d);
-        *d = (struct dial){
-            .post.run = queue_dial, .repeated = repeated, .node = u->node, .tag = u->tag};
-        if (!cluster_post(&d->post)) mem_free(MEM_CLUSTER, d, sizeof *d);
-    }
+    bool repeated = l->tag != 0;
+    if (!repeated) l->tag = (uint64_t)(pw->dials++ % INT32_MAX + 1) << 32 | w->index;
+    struct dial *d = mem_alloc(MEM_CLUSTER, sizeof *d);
+    *d = (struct dial){.post.run = queue_dial,
+                       .repeated = repeated,
+                       .kind = l->kind == LINK_PLAIN ? BUS_KIND_PROXY : BUS_KIND_LINK + w->index,
+                       .node = l->node,
+                       .tag = l->tag};
+    if (!node.stopping && cluster_post(&d->post)) return;
+    mem_free(MEM_CLUSTER, d, sizeof *d);
+    link__connected(l, &(struct bus_bulk){.fd = -1});
 }
 
-static struct upstream *who_dialled(const struct worker *w, const struct bus_bulk *bulk)
+static struct proxy_link *who_dialled(const struct worker *w, const struct bus_bulk *bulk)
 {
-    uint32_t index = (uint32_t)bulk->tag / SHARDS_MAX;
-    const struct conn *c = index < w->conns_cap ? w->conns[index] : NULL;
-    if (c == NULL || proxy__of(c) == NULL) return NULL;
-    struct upstream *u = upstream__find(proxy__of(c), bulk->node.id);
-    return u != NULL && u->tag == bulk->tag && u->link == NULL && !u->lost ? u : NULL;
+    struct proxy_link *l = ((const struct proxy_worker *)part_state(w, proxy))->links;
+    while (l != NULL && (l->tag != bulk->tag || !topo_id_equal(l->node, bulk->node.id)))
+        l = l->next;
+    return l != NULL && !l->was_up && !l->is_lost ? l : NULL;
 }
 
 static void arrive(struct worker *w, struct bus_bulk bulk)
 {
     bool welcome = w->stage == WORKER_RUNS && w->map != NULL &&
                    slotmap_node_find(w->map, bulk.node.id) != SLOTMAP_NONE;
-    struct upstream *u = welcome ? who_dialled(w, &bulk) : NULL;
-    if (u != NULL) {
-        upstream__connected(u, &bulk);
+    struct proxy_link *l = welcome && bulk.tag != 0 ? who_dialled(w, &bulk) : NULL;
+    if (l != NULL) {
+        link__connected(l, &bulk);
+        return;
+    }
+    if (welcome && bulk.tag == 0 && bus_kind_is_link(bulk.kind)) {
+        link__accept(w, &bulk);
         return;
     }
     if (welcome && bulk.tag == 0) {

@@ -5,6 +5,9 @@
 #include <stdio.h>
 
 #include "node/proxy/proxy_priv.h"
+#include "node/workspace/workspace.h"
+#include "shard/base/sha.h"
+#include "shard/script/script.h"
 
 #define RETRY_PAUSE_MS_MAX 100u
 #define RETRY_MS_MAX 5000u /* Total retry time, long enough for a failover. */
@@ -15,6 +18,7 @@ struct proxy_job *job__new(struct conn *c, uint32_t flags, job_merge *merge)
     *j = (struct proxy_job){.client = proxy__client(c),
                             .map = slotmap_hold(c->worker->map),
                             .flags = flags,
+                            .scripts.tag = MEM_REPLY,
                             .merge = merge};
     return j;
 }
@@ -34,6 +38,7 @@ void job__free(struct proxy_job *j)
 {
     drop_fragments(j);
     slotmap_release(j->map);
+    buf_free(&j->scripts);
     mem_free(MEM_REPLY, j->fragments, j->capacity * sizeof *j->fragments);
     mem_free(MEM_REPLY, j->fragment_of, j->keys * sizeof *j->fragment_of);
     mem_free(MEM_REPLY, j, sizeof *j);
@@ -60,13 +65,49 @@ struct fragment *job__add_for(struct proxy_job *j, struct whereabouts keys)
     return f;
 }
 
-void fragment__add_command(struct fragment *f, const struct bytes *argv, uint32_t argc)
+struct fragment *job__add_for_node(struct proxy_job *j, uint32_t index, struct bytes command)
 {
-    struct reply r = {.out = &f->request, .proto = 2};
+    struct fragment *f = job__add(j, NO_SLOT);
+    f->node = j->map->nodes[index].info.id;
+    f->commands = 1;
+    buf_add_bytes(&f->request, command);
+    return f;
+}
+
+void job__add_answered(struct proxy_job *j, struct bytes reply)
+{
+    struct fragment *f = job__add(j, NO_SLOT);
+    buf_add_bytes(&f->reply, reply);
+    f->state = FRAGMENT_DONE;
+    j->done++;
+    j->client->unsent--;
+}
+
+void proxy_write_command(struct buf *out, const struct bytes *argv, uint32_t argc)
+{
+    struct reply r = {.out = out, .proto = 2};
     reply_array(&r, argc);
     for (uint32_t i = 0; i < argc; i++)
         reply_bulk(&r, argv[i]);
+}
+
+void fragment__add_command(struct fragment *f, const struct bytes *argv, uint32_t argc)
+{
+    proxy_write_command(&f->request, argv, argc);
     f->commands++;
+}
+
+void fragment__add_request(struct fragment *f, const struct request *rq)
+{
+    struct proxy_job *j = f->job;
+    fragment__add_command(f, rq->argv, rq->argc);
+    if (likely(rq->spec->spread != SPREAD_SCRIPT) || (rq->spec->traits & TRAIT_CALLS_FUNCTION) ||
+        j->map->level < ONE_ADDRESS_LEVEL)
+        return;
+    if (!script_is_by_hash(rq->spec))
+        script_learn(&j->client->worker->shard, rq->argv[1], workspace_scope(j->client->conn));
+    else if (rq->argv[1].len == SHA1_TEXT)
+        buf_add_bytes(&j->scripts, rq->argv[1]);
 }
 
 /* ---- jobs for all primaries */
@@ -86,13 +127,11 @@ static bool takes_part(const struct proxy_job *j, uint32_t index)
 
 static void add_primaries(struct proxy_job *j, struct buf request)
 {
-    for (uint32_t i = 0; i < j->map->nodes_count; i++) {
-        if (!takes_part(j, i)) continue;
-        struct fragment *f = job__add(j, NO_SLOT);
-        f->node = j->map->nodes[i].info.id;
-        f->commands = 1;
-        buf_add_bytes(&f->request, buf_bytes(&request));
-    }
+    for (uint32_t i = 0; i < j->map->nodes_count; i++)
+        if (takes_part(j, i))
+            (void)job__add_for_node(j, i, buf_bytes(&request));
+        else if ((j->flags & JOB_OWN_NODE) && !j->map->nodes[i].down)
+            job__add_for_node(j, i, buf_bytes(&request))->is_optional = true;
     buf_free(&request);
 }
 
@@ -141,7 +180,7 @@ static void retry(struct fragment *f)
 {
     assert(f->state != FRAGMENT_DONE && f->reply.len > 0);
     struct proxy_client *p = f->job->client;
-    if (p->waited_ms >= RETRY_MS_MAX || node.stopping) {
+    if (p->waited_ms >= RETRY_MS_MAX || node.stopping || f->is_optional) {
         finish(f);
         return;
     }
@@ -153,8 +192,20 @@ static void retry(struct fragment *f)
     reactor_arm(&p->worker->shard.reactor, &p->retry, pause_ms);
 }
 
+static void lose_txn(struct fragment *f)
+{
+    f->job->client->txn.tag = 0;
+    set_error(f, "TXNCONFLICT",
+              "has this transaction, and was lost. Nothing was committed: retry it");
+    finish(f);
+}
+
 void fragment__not_delivered(struct fragment *f)
 {
+    if (f->job->flags & JOB_IN_TXN) {
+        lose_txn(f);
+        return;
+    }
     set_error(f, "CLUSTERDOWN",
               "is needed for this command and cannot be reached. See CLUSTER NODES");
     retry(f);
@@ -163,8 +214,9 @@ void fragment__not_delivered(struct fragment *f)
 void fragment__outcome_unknown(struct fragment *f)
 {
     assert(f->state == FRAGMENT_SENT);
-    /* A JOB_SAME_LAYOUT job only reads, so it is safe to retry. */
-    if ((f->job->flags & JOB_SAME_LAYOUT) && !f->job->client->saw_eof) {
+    /* A JOB_SAME_LAYOUT job only reads, and a TXN has no effect before its commit. */
+    if (((f->job->flags & JOB_SAME_LAYOUT) && !f->job->client->saw_eof) ||
+        (f->job->flags & (JOB_IN_TXN | JOB_COMMITS_TXN)) == JOB_IN_TXN) {
         fragment__not_delivered(f);
         return;
     }
@@ -185,10 +237,11 @@ static bool is_redirect(const struct fragment *f, const char *kind)
 static bool has_not_run(const struct fragment *f)
 {
     struct bytes reply = buf_bytes(&f->reply);
+    if (likely(reply.data[0] != '-') || (f->job->flags & JOB_IN_TXN)) return false;
     if (f->several && f->job->split != NULL && proxy__begins(reply, "-CROSSSLOT")) return true;
-    return reply.data[0] == '-' && (is_redirect(f, "MOVED") || is_redirect(f, "ASK") ||
-                                    proxy__begins(reply, "-" RESEND_ERROR) ||
-                                    proxy__begins(reply, "-TRYAGAIN Multiple keys request"));
+    return is_redirect(f, "MOVED") || is_redirect(f, "ASK") ||
+           proxy__begins(reply, "-" RESEND_ERROR) ||
+           proxy__begins(reply, "-TRYAGAIN Multiple keys request");
 }
 
 void fragment__answered(struct fragment *f)
@@ -231,6 +284,13 @@ static bool use_watch(const struct fragment *f)
     return holds;
 }
 
+static bool has_lost_txn(const struct fragment *f)
+{
+    if ((f->job->flags & (JOB_IN_TXN | JOB_BEGINS_TXN)) != JOB_IN_TXN) return false;
+    const struct upstream *u = upstream__find(f->job->client, f->node);
+    return u == NULL || u->lost || u->tag != f->job->client->txn.tag;
+}
+
 static void send_fragment(struct fragment *f)
 {
     assert(f->state == FRAGMENT_UNSENT && f->job->client->unsent > 0 && f->commands > 0);
@@ -246,6 +306,8 @@ static void send_fragment(struct fragment *f)
     } else if ((f->job->flags & JOB_WATCHED) && !use_watch(f)) {
         reply_null_array(&r);
         finish(f);
+    } else if (has_lost_txn(f)) {
+        lose_txn(f);
     } else {
         uint16_t index = slotmap_node_find(m, f->node);
         (index == SLOTMAP_NONE || m->nodes[index].down ? fragment__not_delivered
@@ -259,19 +321,23 @@ static void send_job(struct proxy_job *j)
     if (j->split != NULL) split__again(j);
     for (uint32_t i = 0; i < j->count; i++)
         if (j->fragments[i].state == FRAGMENT_UNSENT) send_fragment(&j->fragments[i]);
-    proxy__wake(j->client);
+    if (j->done == j->count) proxy__wake(j->client);
 }
 
 void job__submit(struct proxy_job *j)
 {
-    assert(j->client->unsent >= j->count &&
+    assert(j->client->unsent >= j->count - j->done &&
            (j->client->jobs == NULL) == (j->client->jobs_count == 0));
     struct proxy_client *p = j->client;
     if (j->ask == NULL) j->pend = conn_pend(p->conn);
+    if (j->ask == NULL && !(j->flags & JOB_BLOCKS) && (p->jobs != NULL || p->conn->out.len > 0))
+        proxy__linger(p);
+    else
+        p->has_lingered = false;
     *(p->jobs == NULL ? &p->jobs : &p->last_job->next) = j;
     p->last_job = j;
     p->jobs_count++;
-    if (p->unsent == j->count) send_job(j);
+    if (p->unsent == j->count - j->done) send_job(j);
 }
 
 /* ---- Answering the client. */
@@ -290,7 +356,7 @@ struct bytes job__error(const struct proxy_job *j)
     uint32_t excused = 0;
     for (uint32_t i = 0; i < j->count; i++) {
         struct bytes reply = buf_bytes(&j->fragments[i].reply);
-        if (reply.data[0] != '-') continue;
+        if (reply.data[0] != '-' || j->fragments[i].is_optional) continue;
         if (!was_done_before(j, reply) || ++excused == j->count) return reply;
     }
     return bytes_view(NULL, 0);
@@ -299,12 +365,29 @@ struct bytes job__error(const struct proxy_job *j)
 static void answer(struct conn *c, struct proxy_job *j)
 {
     assert(j->ask == NULL && j->done == j->count);
+    if (j->count == 1 && j->merge == replies__first) {
+        conn_answer(c, j->pend, buf_bytes(&j->fragments[0].reply));
+        return;
+    }
     struct buf merged = {.tag = MEM_REPLY};
     struct bytes error = job__error(j);
     if (error.len == 0) j->merge(j, &(struct reply){.out = &merged, .proto = c->session.proto});
     if (j->malformed) error = BYTES_LIT(MALFORMED_ERROR "\r\n");
     conn_answer(c, j->pend, error.len > 0 ? error : buf_bytes(&merged));
     buf_free(&merged);
+}
+
+/* Turns a flush that has succeeded into the job that drops the indexes. */
+static void follow_flush(struct proxy_job *j)
+{
+    struct proxy_client *p = j->client;
+    const struct bytes argv[] = {BYTES_LIT("@FLUSHED"), workspace_scope(p->conn)};
+    drop_fragments(j);
+    j->flags = 0;
+    struct fragment *f = job__add(j, NO_SLOT);
+    f->node = p->worker->map->nodes[p->worker->map_me].info.id;
+    fragment__add_command(f, argv, COUNT_OF(argv));
+    send_job(j);
 }
 
 void jobs__advance(struct proxy_client *p)
@@ -314,6 +397,10 @@ void jobs__advance(struct proxy_client *p)
            (p->jobs->done == p->jobs->count || (p->conn == NULL && p->in_flight == 0))) {
         struct proxy_job *j = p->jobs;
         assert(p->jobs_count > 0);
+        if (unlikely(j->flags & JOB_FLUSHES) && p->conn != NULL && job__error(j).len == 0) {
+            follow_flush(j);
+            continue;
+        }
         p->jobs = j->next;
         if (--p->jobs_count == 0) p->waited_ms = 0;
         if (j->ask != NULL)

@@ -3,9 +3,16 @@
  * is fenced: it refuses all later ones until @RESUME, so that a pipeline cannot run out of
  * order. It has these extra commands:
  *
- *   @SESSION proto access durability layout user rules [workspace prefix]
- *                   sets how the following requests run; no reply. The bits of `access` from 8 on
- *                   are the database.
+ *   @SESSION proto options durability layout user rules [workspace prefix]
+ *                   sets how the following requests run; no reply. `options` has session.access in
+ *                   its first byte, the database in its second, and then enum session_option.
+ *   @TRACK …        sets the client's CLIENT TRACKING (node/pubsub/tracking.h); no reply
+ *   @LEARN text     makes a script known by its hash; no reply
+ *   @TXN, @ABORT    TXN BEGIN and ABORT, which are never refused; the second has no reply
+ *   @FLUSHED prefix drops the indexes and dictionaries that go with a flush
+ *   @AUDIENCE kind channel   counts the subscribers who hear a message
+ *   @PATTERNS       lists the patterns that have subscribers
+ *   @NOP            replies OK
  *   @RESUME         lifts the fence; no reply
  *   @UNWATCH        UNWATCH without an ACL check; no reply
  *   @ASKING         ASKING without an ACL check
@@ -13,28 +20,37 @@
  *   @DEFINITIONS    sent by a node at feature level 1 before it gets its first slot
  *   @ASK request    sends a search request to all shards and returns their answers
  *   @CLOCK time     the same for one round of TEMPORAL.SNAPSHOT_AT
- *   @SERIES request the same for a time-series query by labels */
+ *   @SERIES request the same for a time-series query by labels
+ *   @LINKS request  the same for the edges that a search follows */
 #include "node/acl/acl.h"
 #include "node/catalog/catalog.h"
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
 #include "node/proxy/proxy_priv.h"
+#include "node/pubsub/channels.h"
+#include "node/pubsub/tracking.h"
 #include "node/queue/trigger.h"
 #include "node/replication/group/client.h"
+#include "node/txn/txn.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/crc.h"
 #include "shard/base/sha.h"
 
-bool peer__open(struct worker *w, const struct bus_bulk *bulk)
+void peer__begin(struct conn *c)
 {
-    atomic_fetch_add_explicit(&node.clients, 1, memory_order_relaxed);
-    struct conn *c = conn__open(w, bulk->fd, bulk->kind == BUS_KIND_PROXY ? 0 : CONN_UNIX);
-    if (c == NULL) return false;
-    if (bulk->tls != NULL) conn__adopt_tls(c, bulk->tls);
     c->session.user = ACL_PEER;
     c->session.authenticated = true;
     (void)proxy__client(c);
     c->flags |= CONN_PEER;
+}
+
+bool peer__open(struct worker *w, const struct bus_bulk *bulk)
+{
+    atomic_fetch_add_explicit(&node.clients, 1, memory_order_relaxed);
+    struct conn *c = conn__open(w, bulk->fd, 0);
+    if (c == NULL) return false;
+    if (bulk->tls != NULL) conn__adopt_tls(c, bulk->tls);
+    peer__begin(c);
     buf_add_bytes(&c->out, buf_bytes(&bulk->unsent));
     conn__dirty(c);
     return true;
@@ -72,22 +88,54 @@ uint32_t peer__user_flags(const struct cmd_spec *spec)
     return commands_by_id(spec->id)->run == queue_run_trigger ? JOB_AS_USER : 0;
 }
 
-void peer__write_session(const struct proxy_job *j, struct buf *out)
+enum session_option {
+    OPTION_LISTENS = 1 << 16,   /* The client is a subscriber (listeners.c). */
+    OPTION_UNTRACKED = 1 << 17, /* The client does not cache what it reads next. */
+};
+
+static uint32_t options_of(const struct proxy_job *j)
+{
+    const struct conn *c = j->client->conn;
+    uint32_t access = ACCESS_NO_TOUCH | (j->flags & JOB_ONE_NODE_EACH ? 0 : ACCESS_ONE_ADDRESS);
+    uint32_t options = (c->session.access & access) | (uint32_t)c->session.db << 8;
+    if (j->client->listens) options |= OPTION_LISTENS;
+    if (tracking_of(c) != NULL && !tracking_of(c)->keeps) options |= OPTION_UNTRACKED;
+    return options;
+}
+
+static bool is_told(const struct peer_session *s, const struct peer_session *told)
+{
+    /* A user's rules may have changed since. */
+    return told->is_set && !s->as_user && !told->as_user && s->is_scoped == told->is_scoped &&
+           s->proto == told->proto && s->options == told->options &&
+           s->durability == told->durability && s->layout == told->layout;
+}
+
+void peer__write_session(const struct proxy_job *j, struct peer_session *told, struct buf *out)
 {
     const struct conn *c = j->client->conn;
     const struct flow_client *fc = c->part[CONN_PART(flow)];
-    bool as_user =
-        (j->flags & JOB_AS_USER) || ((j->flags & JOB_SCRIPT) && !acl_may_all(c->session.user));
+    const struct peer_session s = {.is_set = true,
+                                   .as_user =
+                                       (j->flags & JOB_AS_USER) ||
+                                       ((j->flags & JOB_SCRIPT) && !acl_may_all(c->session.user)),
+                                   .is_scoped = workspace_is_bound(c),
+                                   .proto = c->session.proto,
+                                   .options = options_of(j),
+                                   .durability = fc != NULL ? (uint8_t)fc->durability : 0,
+                                   .layout = j->flags & JOB_SAME_LAYOUT ? peer__layout(j->map) : 0};
+    if (is_told(&s, told)) return;
+    *told = s;
     char rules[SHA256_TEXT + 1] = "";
-    if (as_user) acl_digest(c->session.user, rules);
+    if (s.as_user) acl_digest(c->session.user, rules);
     struct reply r = {.out = out, .proto = 2};
-    reply_array(&r, 7 + workspace_is_bound(c));
+    reply_array(&r, 7 + s.is_scoped);
     reply_bulk_text(&r, "@SESSION");
-    reply_bulk_i64(&r, c->session.proto);
-    reply_bulk_i64(&r, (c->session.access & ACCESS_NO_TOUCH) | c->session.db << 8);
-    reply_bulk_i64(&r, fc != NULL ? fc->durability : 0);
-    reply_bulk_i64(&r, j->flags & JOB_SAME_LAYOUT ? (int64_t)peer__layout(j->map) : 0);
-    reply_bulk_text(&r, as_user ? acl_user_name(c->session.user) : "");
+    reply_bulk_i64(&r, s.proto);
+    reply_bulk_i64(&r, s.options);
+    reply_bulk_i64(&r, s.durability);
+    reply_bulk_i64(&r, (int64_t)s.layout);
+    reply_bulk_text(&r, s.as_user ? acl_user_name(c->session.user) : "");
     reply_bulk_text(&r, rules);
     if (workspace_is_bound(c)) reply_bulk(&r, workspace_scope(c));
 }
@@ -111,11 +159,13 @@ static void run_session(struct call *call)
 {
     struct conn *c = call_conn(call);
     struct proxy_client *p = proxy__of(c);
-    uint64_t durability = number_at(call, 3);
+    uint64_t options = number_at(call, 2), durability = number_at(call, 3);
     c->session.proto = number_at(call, 1) == 3 ? 3 : 2;
-    c->session.access =
-        (uint8_t)((number_at(call, 2) & ACCESS_NO_TOUCH) | (c->session.access & ACCESS_SCOPED));
-    c->session.db = (uint8_t)(number_at(call, 2) >> 8);
+    c->session.access = (uint8_t)((options & (ACCESS_NO_TOUCH | ACCESS_ONE_ADDRESS)) |
+                                  (c->session.access & ACCESS_SCOPED));
+    c->session.db = (uint8_t)(options >> 8);
+    listeners__set_peer(p, options & OPTION_LISTENS);
+    if (tracking_of(c) != NULL) tracking_of(c)->keeps = !(options & OPTION_UNTRACKED);
     c->session.user = ACL_PEER;
     if (durability <= TOPO_SYNC_FSYNC) flow__client(c)->durability = (enum topo_mode)durability;
     p->peer.layout = number_at(call, 4);
@@ -159,11 +209,27 @@ bool peer__admits(struct conn *c, const struct request *rq)
 
 /* ---- The commands that only peers may send. */
 
-static struct cmd_spec commands[9], scope_command;
+static struct cmd_spec commands[18], scope_command;
 
 static void run_unwatch(struct call *call)
 {
     multi_reset(call_conn(call));
+}
+
+static void run_learn(struct call *call)
+{
+    const struct conn *c = call_conn(call);
+    script_learn(&c->worker->shard, call->argv[1], workspace_scope(c));
+}
+
+static void run_abort(struct call *call)
+{
+    txn_abort(call_conn(call));
+}
+
+static void run_nop(struct call *call)
+{
+    reply_ok(call->reply);
 }
 
 static void run_definitions(struct call *call)
@@ -194,16 +260,27 @@ static struct cmd_spec derive(const char *like, const char *name, int16_t arity,
 
 void peer__init(void)
 {
-    commands[0] = derive("hello", "@SESSION", -7, run_session);
-    commands[1] = derive("hello", "@RESUME", 1, run_resume);
-    commands[2] = derive("hello", "@UNWATCH", 1, run_unwatch);
-    commands[3] = derive("ft.search", "@ASK", 2, scatter__answer);
-    commands[4] = derive("dbsize", "@DBSIZE", 1, foreign__run_dbsize);
-    commands[5] = derive("asking", "@ASKING", 1, commands_by_own_name("asking")->run_conn);
-    commands[5].flags |= CMD_NO_AUTH;
-    commands[6] = derive("temporal.snapshot_at", "@CLOCK", 2, scatter__answer_clock);
-    commands[7] = derive("dbsize", "@DEFINITIONS", 1, run_definitions);
-    commands[8] = derive("ts.mget", "@SERIES", 2, scatter__answer_series);
+    const struct cmd_spec all[] = {
+        derive("hello", "@SESSION", -7, run_session),
+        derive("hello", "@RESUME", 1, run_resume),
+        derive("hello", "@UNWATCH", 1, run_unwatch),
+        derive("hello", "@TRACK", -3, tracking_run_for_peer),
+        derive("hello", "@LEARN", 2, run_learn),
+        derive("hello", "@TXN", -1, commands_by_own_name("txn.begin")->run_conn),
+        derive("hello", "@ABORT", 1, run_abort),
+        derive("hello", "@FLUSHED", 2, catalog_run_flushed),
+        derive("hello", "@AUDIENCE", 3, channel_run_audience),
+        derive("hello", "@PATTERNS", 1, channel_run_patterns),
+        derive("hello", "@NOP", 1, run_nop),
+        derive("hello", "@ASKING", 1, commands_by_own_name("asking")->run_conn),
+        derive("dbsize", "@DBSIZE", 1, foreign__run_dbsize),
+        derive("dbsize", "@DEFINITIONS", 1, run_definitions),
+        derive("ft.search", "@ASK", 2, scatter__answer),
+        derive("ft.search", "@LINKS", 2, scatter__answer_links),
+        derive("temporal.snapshot_at", "@CLOCK", 2, scatter__answer_clock),
+        derive("ts.mget", "@SERIES", 2, scatter__answer_series)};
+    static_assert(sizeof all == sizeof commands, "one place for each command");
+    memcpy(commands, all, sizeof all);
     scope_command = derive("hello", "@SCOPE", 2, scope__run);
 }
 

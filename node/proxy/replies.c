@@ -35,7 +35,7 @@ static int64_t next_head(struct fragment *f, const char *types)
     return number;
 }
 
-static int64_t next_number(struct fragment *f)
+int64_t fragment__next_number(struct fragment *f)
 {
     return next_head(f, ":");
 }
@@ -58,7 +58,7 @@ static struct bytes next_bytes(struct fragment *f, size_t len, size_t ending)
 
 struct bytes fragment__next_string(struct fragment *f)
 {
-    return next_bytes(f, (size_t)next_head(f, "$"), 2);
+    return next_bytes(f, (size_t)next_head(f, "$="), 2);
 }
 
 struct bytes fragment__next_value(struct fragment *f)
@@ -73,7 +73,7 @@ struct bytes fragment__next_value(struct fragment *f)
 void replies__first(struct proxy_job *j, struct reply *r)
 {
     const struct fragment *f = j->fragments;
-    while (f->reply.data[0] == '-') /* Skip the errors that JOB_CATALOG tolerates. */
+    while (f->reply.data[0] == '-') /* Skip the errors that job__error() tolerates. */
         f++;
     reply_raw(r, unmerged(f));
 }
@@ -82,7 +82,7 @@ void replies__sum(struct proxy_job *j, struct reply *r)
 {
     int64_t sum = 0;
     for (uint32_t i = 0; i < j->count; i++)
-        j->malformed |= __builtin_add_overflow(sum, next_number(&j->fragments[i]), &sum);
+        j->malformed |= __builtin_add_overflow(sum, fragment__next_number(&j->fragments[i]), &sum);
     reply_i64(r, sum);
 }
 
@@ -96,7 +96,7 @@ void replies__least(struct proxy_job *j, struct reply *r)
     while (count-- > 0) {
         int64_t least = INT64_MAX;
         for (uint32_t i = 0; i < j->count; i++) {
-            int64_t number = next_number(&j->fragments[i]);
+            int64_t number = fragment__next_number(&j->fragments[i]);
             if (number < least) least = number;
         }
         reply_i64(r, least);
@@ -117,7 +117,7 @@ void replies__workspace(struct proxy_job *j, struct reply *r)
         definition = bytes_view(f->reply.data, f->merged);
         for (uint32_t i = 0; i < WORKSPACE_INFO_SUMS; i++) {
             names[i] = fragment__next_string(f);
-            j->malformed |= __builtin_add_overflow(sums[i], next_number(f), &sums[i]);
+            j->malformed |= __builtin_add_overflow(sums[i], fragment__next_number(f), &sums[i]);
         }
     }
     reply_raw(r, definition);
@@ -167,7 +167,7 @@ void replies__all_true(struct proxy_job *j, struct reply *r)
     for (reply_array(r, elements); elements > 0; elements--) {
         bool all = true;
         for (uint32_t i = 0; i < j->count; i++)
-            all &= next_number(&j->fragments[i]) != 0;
+            all &= fragment__next_number(&j->fragments[i]) != 0;
         reply_i64(r, all);
     }
 }

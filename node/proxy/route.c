@@ -3,18 +3,24 @@
 #include "node/acl/acl.h"
 #include "node/catalog/catalog.h"
 #include "node/cluster/cluster.h"
+#include "node/cluster/fence.h"
 #include "node/dispatch/admit.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/forward.h"
 #include "node/migration/migration.h"
 #include "node/proxy/proxy_priv.h"
 #include "node/replication/group/flow.h"
+#include "node/sentinel_port.h"
 #include "node/workspace/workspace.h"
+#include "shard/base/scope.h"
 #include "shard/rt/sock.h"
 #include "shard/script/script.h"
 
 /* Bounds the replies in flight for a client that does not read them. */
 #define PIPELINED_JOBS_MAX 64u
+#define FLUSH_ALONE                                                                                \
+    "ERR In a cluster, a flush inside a script or MULTI cannot drop the indexes. Send it by "      \
+    "itself"
 
 void route__add_slot(const struct slotmap *m, struct whereabouts *keys, uint16_t slot)
 {
@@ -76,17 +82,44 @@ bool route__is_one_group(const struct slotmap *m)
             slotmap_owner(m, m->ranges[0].first)->slots_count == m->slots_count);
 }
 
-bool route__is_primary(const struct worker *w)
-{
-    uint16_t group = w->map->nodes[w->map_me].group;
-    return group == SLOTMAP_NONE || w->map->groups[group].primary == w->map_me;
-}
-
 bool route__covers_all_keys(const struct cmd_spec *spec)
 {
     enum cmd_proxy via = spec->proxy;
     return via == VIA_ALL || via == VIA_ALL_SUM || via == VIA_ALL_JOIN || via == VIA_ALL_PICK ||
            via == VIA_SCAN;
+}
+
+uint16_t route__slot_of_listing(struct bytes scope, const struct request *rq)
+{
+    if (scope_is_tagged(scope)) return slot_of_key(scope);
+    struct bytes pattern = rq->spec->proxy == VIA_ALL_JOIN && rq->argc == 2 ? rq->argv[1] : scope;
+    for (uint32_t i = 2; rq->spec->proxy == VIA_SCAN && i + 1 < rq->argc; i += 2)
+        if (bytes_is(rq->argv[i], "match")) pattern = rq->argv[i + 1];
+    size_t literal = 0;
+    while (literal < pattern.len && strchr("*?[\\", pattern.data[literal]) == NULL)
+        literal++;
+    pattern.len = literal;
+    return slot_has_tag(pattern) ? slot_of_key(pattern) : NO_SLOT;
+}
+
+/* Returns true for a flush that takes indexes or dictionaries along, as it would on one node. */
+static bool drops_indexes(struct bytes scope, const struct request *rq, uint8_t db)
+{
+    uint32_t opcode = rq->spec->opcode;
+    return (opcode == OP_FLUSHALL || (opcode == OP_FLUSHDB && db == 0)) &&
+           catalog_has_flushable(scope);
+}
+
+const char *proxy_refuses_call(const struct worker *w, const struct request *rq)
+{
+    if (likely(!route__covers_all_keys(rq->spec))) return NULL;
+    struct bytes scope = rq->access & ACCESS_SCOPED ? script_host.caller_scope() : BYTES_LIT("");
+    uint16_t slot = route__slot_of_listing(scope, rq);
+    if (drops_indexes(scope, rq, rq->key.db)) return FLUSH_ALONE;
+    if (!cluster_has_other_groups(w) || (slot != NO_SLOT && !route__is_migrating(w->map, slot) &&
+                                         w->map->group_of[slot] == w->map->nodes[w->map_me].group))
+        return NULL;
+    return "ERR This command involves all primaries, and a script runs on one. Send it by itself";
 }
 
 /* A script without flags may write, so it goes to the primary. */
@@ -118,10 +151,16 @@ static bool may_overlap(const struct conn *c, uint16_t slot)
     return !config.strict_order || m->group_of[slot] == m->group_of[last->fragments[0].slot];
 }
 
+static void await_earlier(struct conn *c)
+{
+    if (config.strict_order) c->flags |= CONN_PARSES_FEW;
+    conn_postpone(c, WAIT_ORDER);
+}
+
 bool route__may_start(struct conn *c, const struct request *rq, bool overlaps)
 {
     if (c->pends_count > 0 && !overlaps) {
-        conn_postpone(c, WAIT_ORDER);
+        await_earlier(c);
         return false;
     }
     /* Pass a copy; these admission steps do not rewrite the request. */
@@ -136,7 +175,7 @@ static enum proxy_verdict after_jobs(struct conn *c, const struct request *rq)
 {
     (void)rq;
     if (proxy__of(c) == NULL || proxy__of(c)->jobs == NULL) return PROXY_LOCAL;
-    conn_postpone(c, WAIT_ORDER);
+    await_earlier(c);
     return PROXY_TAKEN;
 }
 
@@ -158,7 +197,7 @@ static struct proxy_job *job_for(struct conn *c, const struct request *rq, struc
 {
     struct proxy_job *j =
         job__new(c, flags_of(rq, keys) | peer__user_flags(rq->spec), replies__first);
-    fragment__add_command(job__add_for(j, keys), rq->argv, rq->argc);
+    fragment__add_request(job__add_for(j, keys), rq);
     return j;
 }
 
@@ -169,19 +208,31 @@ static struct whereabouts keys_of(struct worker *w, const struct request *rq)
     return keys.slot == NO_SLOT && rq->spec->spread == SPREAD_SCRIPT ? route__home(w) : keys;
 }
 
+static enum proxy_verdict refuse_apart(struct conn *c, const struct request *rq)
+{
+    struct kinship kinship = {.keys = 0};
+    suggest__add_keys(c, rq, &kinship);
+    suggest__note(&kinship);
+    return route__refuse(c, rq, CROSS_SLOT_ERROR);
+}
+
 static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
 {
     struct whereabouts keys = keys_of(c->worker, rq);
-    if (keys.slot == NO_SLOT) return after_jobs(c, rq);
+    if (keys.slot == NO_SLOT || (unlikely(rq->spec->flags & CMD_PUBSUB) && proxy_is_one_address(c)))
+        return after_jobs(c, rq);
+    /* Tools send MIGRATE to the node that they mean. */
+    if (keys.marked && (rq->spec->traits & TRAIT_SENDS_KEYS)) return after_jobs(c, rq);
     if (c->flags & CONN_MULTI) {
-        const char *error = keys.apart ? CROSS_SLOT_ERROR : cluster_refuses(rq);
+        if (keys.apart) return refuse_apart(c, rq);
+        const char *error = cluster_refuses(rq);
         return error != NULL ? route__refuse(c, rq, error) : PROXY_QUEUE;
     }
     if (keys.several && (keys.apart || keys.marked) && split__is_possible(rq)) {
         if (route__may_start(c, rq, false)) split__start(c, rq);
         return PROXY_TAKEN;
     }
-    if (keys.apart) return route__refuse(c, rq, CROSS_SLOT_ERROR);
+    if (keys.apart) return refuse_apart(c, rq);
     bool overlaps = flags_of(rq, keys) == JOB_PIPELINED && may_overlap(c, keys.slot);
     if (route__is_local(c, keys, c->session.readonly && route__writes(rq)))
         return overlaps && !config.strict_order && !c->session.readonly ? PROXY_LOCAL
@@ -232,7 +283,7 @@ static enum proxy_verdict exec(struct conn *c, const struct request *rq)
 static enum proxy_verdict wait_for_copies(struct conn *c, const struct request *rq)
 {
     bool wrote_elsewhere = proxy__of(c) != NULL && proxy__of(c)->wrote;
-    if ((route__is_primary(c->worker) && !wrote_elsewhere) || (c->flags & CONN_MULTI))
+    if ((cluster_is_primary(c->worker) && !wrote_elsewhere) || (c->flags & CONN_MULTI))
         return after_jobs(c, rq);
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     struct proxy_job *j = job__new(c, JOB_BLOCKS, replies__least);
@@ -243,14 +294,31 @@ static enum proxy_verdict wait_for_copies(struct conn *c, const struct request *
 
 static enum proxy_verdict tracking(struct conn *c, const struct request *rq)
 {
-    if (bytes_is(rq->argv[2], "off")) return after_jobs(c, rq);
-    if (workspace_is_bound(c))
-        return route__refuse(c, rq,
-                             "ERR CLIENT TRACKING in a workspace would miss changes on other "
-                             "nodes. Turn client-side caching off");
+    if (bytes_is(rq->argv[2], "off") || proxy_is_one_address(c)) return after_jobs(c, rq);
     return route__refuse(c, rq,
-                         "ERR CLIENT TRACKING would miss changes on other nodes with cluster-mode "
-                         "proxy. Use a port with cluster-mode redirect");
+                         "ERR CLIENT TRACKING would miss changes on other nodes. It needs the "
+                         "upgrade of the cluster to be finished: moonctl cluster upgrade finish");
+}
+
+static enum proxy_verdict in_one_group(struct conn *c, const struct request *rq)
+{
+    const struct worker *w = c->worker;
+    bool is_stream = rq->spec->traits & TRAIT_BREAKS_REPLIES;
+    struct whereabouts home = route__home(w);
+    if (!proxy_is_one_address(c) ||
+        (!cluster_has_other_groups(w) && (is_stream || cluster_is_primary(w))))
+        return after_jobs(c, rq);
+    if (is_stream)
+        return route__refuse(
+            c, rq,
+            "ERR This node has only a part of the cluster's keys. `moonctl export` "
+            "writes a dump of all. For this node's part, send CLIENT CAPA node first");
+    if (!route__is_one_group(w->map) || (c->flags & CONN_MULTI))
+        return route__refuse(c, rq,
+                             "ERR This command cannot cover other nodes. `moonctl top` shows the "
+                             "hot keys of all. For this node's, send CLIENT CAPA node first");
+    if (route__may_start(c, rq, false)) job__submit(job_for(c, rq, home));
+    return PROXY_TAKEN;
 }
 
 static const struct rule {
@@ -281,41 +349,101 @@ static const struct rule {
     [VIA_RESET] = {.route = end_watch},
     [VIA_WAIT] = {.route = wait_for_copies},
     [VIA_TRACKING] = {.route = tracking},
+    [VIA_ONE_GROUP] = {.route = in_one_group},
 };
 
 static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
                                        const struct rule *rule)
 {
     const struct worker *w = c->worker;
-    if (route__is_primary(w) && !cluster_has_other_groups(w)) return after_jobs(c, rq);
+    bool flushes = proxy_is_one_address(c) && drops_indexes(workspace_scope(c), rq, c->session.db);
+    bool is_for_replicas = proxy_is_one_address(c) && (rule->flags & JOB_OWN_NODE) &&
+                           w->map->nodes_count > 1 && !(c->flags & CONN_MULTI);
+    if (flushes && (c->flags & CONN_MULTI)) return route__refuse(c, rq, FLUSH_ALONE);
+    /* This node sends a script's text along, so it alone decides whether a script exists. */
+    if (rq->spec->proxy == VIA_SCRIPTS_EXIST && proxy_is_one_address(c)) return after_jobs(c, rq);
+    if (cluster_is_primary(w) && !cluster_has_other_groups(w) && !flushes && !is_for_replicas)
+        return after_jobs(c, rq);
     if (c->flags & CONN_MULTI)
         return route__is_one_group(w->map) ? PROXY_QUEUE : route__refuse(c, rq, NOT_IN_MULTI);
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
-    struct proxy_job *j = job__new(c, rule->flags, rule->merge);
+    struct proxy_job *j = job__new(c, rule->flags | (flushes ? JOB_FLUSHES : 0), rule->merge);
     bool counts = rule->merge == replies__sum && !workspace_is_bound(c);
     job__add_primaries(j, counts ? &BYTES_LIT("@DBSIZE") : rq->argv, rq->argc);
     job__submit(j);
     return PROXY_TAKEN;
 }
 
+bool proxy_is_asked_for(const struct conn *c)
+{
+    return (proxy__of(c) != NULL && proxy__of(c)->on_proxy_port) || c->session.wants_proxy;
+}
+
+/* A client in a workspace cannot compute the slots of its keys. */
+static bool wants_forwarding(const struct conn *c)
+{
+    return proxy_is_asked_for(c) || cluster_opts.mode == CLUSTER_MODE_PROXY ||
+           workspace_is_bound(c);
+}
+
+static bool wants_own_node(const struct conn *c)
+{
+    return c->session.wants_node || c->session.user == ACL_NODE;
+}
+
+/* A cluster client computes another slot for such a key, so a redirect would not help it. */
+static bool has_ruled_key(struct worker *w, const struct request *rq)
+{
+    if (likely(slot_rules()->len == 0) || rq->argc == 0 || (rq->spec->flags & CMD_PUBSUB))
+        return false;
+    struct arena_mark mark = arena_mark(&w->args);
+    uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
+    bool has = false;
+    for (uint32_t n = spec_key_positions(rq->spec, rq->argv, rq->argc, at); n > 0 && !has; n--)
+        has = slot_is_ruled(rq->argv[at[n - 1]]);
+    arena_rewind(&w->args, mark);
+    return has;
+}
+
+/* Makes the rest of a MULTI go where its ruled keys are. */
+static void note_ruled(struct conn *c, const struct request *rq)
+{
+    if ((c->flags & CONN_MULTI) && has_ruled_key(c->worker, rq))
+        proxy__client(c)->queues_ruled = true;
+    else if (!(c->flags & CONN_MULTI) && proxy__of(c) != NULL)
+        proxy__of(c)->queues_ruled = false;
+}
+
 bool route__is_proxied(const struct conn *c, const struct request *rq)
 {
     const struct proxy_client *p = proxy__of(c);
-    /* A forwarded write would take effect at once, outside the TXN. */
+    /* A TXN is forwarded only as a whole (away.c). */
     if (c->flags & (CONN_TXN | CONN_PEER | CONN_LOCAL)) return false;
     /* A transaction stays in the mode in which its WATCH began. */
     if (p != NULL && p->watch.keys.slot != NO_SLOT) return true;
-    bool by_port = (p != NULL && p->on_proxy_port) || scope__forwards(c, rq);
-    /* A client in a workspace cannot compute the slots of its keys. */
-    return (by_port || c->session.wants_proxy || cluster_opts.mode == CLUSTER_MODE_PROXY ||
-            workspace_is_bound(c)) &&
-           !c->session.wants_node && c->session.user != ACL_NODE;
+    return (wants_forwarding(c) || scope__forwards(c, rq) || (p != NULL && p->queues_ruled) ||
+            has_ruled_key(c->worker, rq)) &&
+           !wants_own_node(c);
+}
+
+/* The admin port reports on its own node, unless it is told otherwise (scope.c). */
+bool route__is_one_address(const struct conn *c)
+{
+    return !(c->flags & (CONN_LOCAL | CONN_ADMIN_PORT | CONN_SENTINEL_PORT)) &&
+           wants_forwarding(c) && !wants_own_node(c) && c->worker->map->level >= ONE_ADDRESS_LEVEL;
+}
+
+void route__note_address(struct conn *c)
+{
+    if (conn_is_peer(c)) return;
+    c->session.access &= (uint8_t)~ACCESS_ONE_ADDRESS;
+    if (route__is_one_address(c)) c->session.access |= ACCESS_ONE_ADDRESS;
 }
 
 void proxy_accepted(struct conn *c)
 {
     if (!config.cluster_enabled || (config.proxy_port | config.proxy_tls_port) == 0 ||
-        (c->flags & (CONN_UNIX | CONN_CLOSING)))
+        (c->flags & (CONN_UNIX | CONN_CLOSING)) || c->stream.fd < 0)
         return;
     if (sock_local_port(c->stream.fd) ==
         (c->flags & CONN_TLS ? config.proxy_tls_port : config.proxy_port))
@@ -331,7 +459,10 @@ static enum proxy_verdict proxy__route(struct conn *c, const struct request *rq)
     if (proxy__of(c) != NULL && !topo_id_is_none(proxy__of(c)->chosen_node) &&
         rq->spec->run_conn != scope__run)
         return scope__to_node(c, rq);
-    bool in_any_mode = (rule->flags & JOB_CATALOG) && route__is_primary(c->worker);
+    if ((c->flags & CONN_TXN) && c->worker->map->level >= ONE_ADDRESS_LEVEL)
+        return away__route(c, rq);
+    note_ruled(c, rq);
+    bool in_any_mode = (rule->flags & JOB_CATALOG) && cluster_is_primary(c->worker);
     if (!in_any_mode && !route__is_proxied(c, rq)) return after_jobs(c, rq);
     const char *refusal = rule->flags & JOB_CATALOG ? cluster_refuses(rq) : NULL;
     if (refusal != NULL) return route__refuse(c, rq, refusal);
@@ -378,11 +509,28 @@ static bool may_follow_definitions(struct conn *c, const struct request *rq)
     return error == NULL;
 }
 
+static enum admission meet_fence(struct conn *c, const struct request *rq)
+{
+    if (fence_is_new(c->worker))
+        flow_postpone(c);
+    else
+        dispatch_refuse(c, rq, FENCE_ERROR);
+    return admit_stopped(c);
+}
+
 enum admission proxy_admit(struct conn *c, struct request *rq)
 {
     bool direct = cluster_opts.mode == CLUSTER_MODE_REDIRECT && proxy__of(c) == NULL &&
                   !workspace_is_bound(c) && rq->spec->keys.first > 0 &&
-                  !(c->flags & CONN_ADMIN_PORT) && !c->session.wants_proxy;
+                  !(c->flags & (CONN_ADMIN_PORT | CONN_TXN | CONN_SENTINEL_PORT)) &&
+                  !c->session.wants_proxy && !has_ruled_key(c->worker, rq);
+    if (unlikely(cluster_fence.is_up) && fence_holds(c->worker, rq)) return meet_fence(c, rq);
+    if (direct)
+        c->session.access &= (uint8_t)~ACCESS_ONE_ADDRESS;
+    else
+        route__note_address(c);
+    if (unlikely(c->flags & CONN_SENTINEL_PORT) && !sentinel_admits(c, rq))
+        return ADMISSION_REFUSED;
     if (!direct && catalog_takes(c, rq)) return admit_definition(c, rq);
     if (!direct && !may_follow_definitions(c, rq)) return admit_stopped(c);
     enum proxy_verdict verdict = direct ? PROXY_LOCAL : proxy__route(c, rq);

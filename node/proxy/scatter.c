@@ -14,10 +14,11 @@ struct scatter {
 };
 
 /* The engines whose requests go to all primaries, and the peer command that carries each. */
-enum { SEARCH, CLOCK, SERIES, SCATTERED };
+enum { SEARCH, CLOCK, SERIES, LINKS, SCATTERED };
 static const struct {
     const char *engine, *command;
-} scattered[SCATTERED] = {{"search", "@ASK"}, {"temporal", "@CLOCK"}, {"timeseries", "@SERIES"}};
+} scattered[SCATTERED] = {
+    {"search", "@ASK"}, {"temporal", "@CLOCK"}, {"timeseries", "@SERIES"}, {"graph", "@LINKS"}};
 
 static const struct engine *engine_of(uint32_t which)
 {
@@ -64,6 +65,11 @@ void scatter__answer_clock(struct call *c)
 void scatter__answer_series(struct call *c)
 {
     answer(c, SERIES);
+}
+
+void scatter__answer_links(struct call *c)
+{
+    answer(c, LINKS);
 }
 
 /* ---- Sending the request and collecting the answers, on the client's node. */
@@ -118,7 +124,7 @@ bool proxy_searches_other_nodes(const struct worker *w)
 static bool needs_primaries(const struct conn *c, const struct cmd_spec *spec)
 {
     return cluster_has_other_groups(c->worker) ||
-           (!route__is_primary(c->worker) && !c->session.readonly &&
+           (!cluster_is_primary(c->worker) && !c->session.readonly &&
             route__is_proxied(c, &(struct request){.spec = spec}));
 }
 
@@ -135,8 +141,11 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
     while (w->map != NULL && which < SCATTERED &&
            strcmp(engine->name, scattered[which].engine) != 0)
         which++;
+    /* GRAPH.LIST asks the graphs too, and has a routing rule of its own. */
+    if (which == LINKS && (c->spec->preset != PRESET_SEARCH || w->map->level < ONE_ADDRESS_LEVEL))
+        which = SCATTERED;
     if (w->map == NULL || which == SCATTERED || (conn->flags & CONN_CLOSING) ||
-        conn_is_peer(conn) || !needs_primaries(conn, c->spec)) {
+        (conn_is_peer(conn) && !(conn->flags & CONN_TXN)) || !needs_primaries(conn, c->spec)) {
         dispatch_ask_engines(c, engine, question, join, arg, foreign_for(conn));
         return;
     }

@@ -98,8 +98,10 @@ static void survey_one(struct conn *c, const struct request *rq, void *ctx)
     struct survey *s = ctx;
     struct whereabouts own = NOWHERE;
     bool asks_one_group = ask_is_query(rq->spec) && route__is_one_group(c->worker->map);
-    route__add_keys(c->worker, &own, rq);
-    route__add_keys(c->worker, &s->keys, rq);
+    if (!(rq->spec->flags & CMD_PUBSUB) || !proxy_is_one_address(c)) {
+        route__add_keys(c->worker, &own, rq);
+        route__add_keys(c->worker, &s->keys, rq);
+    }
     s->commands++;
     s->indivisible |= own.several;
     s->job_flags |= peer__user_flags(rq->spec);
@@ -117,7 +119,7 @@ static void survey_one(struct conn *c, const struct request *rq, void *ctx)
 static void add_queued(struct conn *c, const struct request *rq, void *fragment)
 {
     (void)c;
-    fragment__add_command(fragment, rq->argv, rq->argc);
+    fragment__add_request(fragment, rq);
 }
 
 static void take_exec(struct proxy_job *j, struct reply *r)
@@ -157,7 +159,7 @@ static void distribute_queued(struct conn *c, const struct request *rq, void *ct
     if (keys.slot != NO_SLOT) d->slot = keys.slot;
     struct fragment *f = split__distribute(d->job, d->dealt++, d->slot);
     if (f->commands == 0) add_word(f, "MULTI");
-    fragment__add_command(f, rq->argv, rq->argc);
+    fragment__add_request(f, rq);
 }
 
 /* Runs one transaction per slot, as cluster-proxy-split-multi allows. */
@@ -181,6 +183,14 @@ static void reply_changed(struct conn *c)
     conn_reply_end(c, &reply, start);
 }
 
+static void refuse_apart(struct conn *c, const struct request *rq)
+{
+    struct kinship kinship = {.keys = 0};
+    multi_each_of_exec(c, rq, suggest__add_keys, &kinship);
+    suggest__note(&kinship);
+    dispatch__reply_error(c, CROSS_SLOT_ERROR);
+}
+
 enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, bool may_stay)
 {
     if (!(c->flags & CONN_MULTI)) return PROXY_LOCAL;
@@ -201,7 +211,7 @@ enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, b
         dispatch_refuse(c, rq, NOT_IN_MULTI);
     else if (s.keys.apart && !has_lost_watch &&
              (!cluster_opts.proxy_splits_multi || watches || s.indivisible))
-        dispatch__reply_error(c, CROSS_SLOT_ERROR);
+        refuse_apart(c, rq);
     else if (watches_here)
         reply_changed(c);
     else if (s.refusal != NULL)

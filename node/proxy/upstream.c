@@ -1,13 +1,17 @@
-/* node/proxy/upstream.c: one client's connection to one node, on the client's worker. Replies
+/* node/proxy/upstream.c: one client's channel to one node, on the client's worker. Replies
  * come back in the order in which the fragments were sent. */
 #include "node/cluster/cluster.h"
 #include "node/dispatch/forward.h"
-#include "node/proxy/proxy_priv.h"
+#include "node/proxy/link.h"
+#include "node/pubsub/tracking.h"
+#include "shard/base/sha.h"
 #include "shard/resp/value.h"
+#include "shard/script/script.h"
 
 /* A timeout of last resort: without a majority of voters, no node is ever declared failed. */
 #define SILENT_S_MAX 300u
-#define KEEP_BYTES 512u
+#define OPTIONAL_SILENT_S_MAX 1u
+#define SCRIPTS_MAX 64u /* How many scripts an upstream remembers having sent. */
 
 struct upstream *upstream__find(const struct proxy_client *p, struct topo_id id)
 {
@@ -20,29 +24,27 @@ struct upstream *upstream__find(const struct proxy_client *p, struct topo_id id)
 static struct upstream *upstream_open(struct proxy_client *p, struct topo_id id)
 {
     assert(upstream__find(p, id) == NULL);
+    struct proxy_worker *pw = part_state(p->worker, proxy);
     struct upstream *u = mem_alloc(MEM_CONN, sizeof *u);
     *u = (struct upstream){.next = p->upstreams,
                            .client = p,
                            .node = id,
-                           .early.tag = MEM_CONN,
-                           .session.tag = MEM_CONN,
+                           .tag = ++pw->upstreams,
+                           .in.tag = MEM_CONN,
+                           .scripts.tag = MEM_CONN,
                            .sent_tail = &u->sent};
     p->upstreams = u;
-    dial__start(u);
+    link__attach(u);
     return u;
 }
 
-void upstream__connected(struct upstream *u, const struct bus_bulk *bulk)
+void upstream__lose(struct upstream *u, bool was_delivered)
 {
-    assert(u->link == NULL && worker_is_held(u->client->worker));
+    if (!was_delivered && u->sent != NULL) u->client->waited_ms += u->silent_s * 1000;
+    u->link = NULL;
+    u->lost = true;
+    u->was_delivered = was_delivered;
     proxy__wake(u->client);
-    u->link = bulk->fd < 0 ? NULL : flow_link_open(&u->client->worker->shard.reactor, bulk);
-    u->lost = u->link == NULL;
-    if (u->lost) return;
-    u->link->notify = proxy__wake;
-    u->link->owner = u->client;
-    buf_add_bytes(&u->link->out, buf_bytes(&u->early));
-    buf_free(&u->early);
 }
 
 static struct fragment *take_oldest(struct upstream *u)
@@ -57,48 +59,106 @@ static struct fragment *take_oldest(struct upstream *u)
 
 static void upstream_close(struct upstream *u)
 {
+    bool was_delivered = u->link != NULL ? u->link->was_up : u->was_delivered;
+    /* What waits for a shared link to come up will still be sent. */
+    was_delivered |= u->link != NULL && u->link->kind == LINK_SHARED;
     while (u->sent != NULL)
-        (u->link == NULL ? fragment__not_delivered : fragment__outcome_unknown)(take_oldest(u));
-    if (u->link != NULL) u->link->notify = NULL;
-    flow_link_close(u->link);
-    buf_free(&u->early);
-    buf_free(&u->session);
+        (was_delivered ? fragment__outcome_unknown : fragment__not_delivered)(take_oldest(u));
+    struct conn *c = u->client->conn;
+    if (was_delivered && u->tracking != 0 && c != NULL && tracking_of(c) != NULL)
+        tracking_tell(c, bytes_view(NULL, 0));
+    link__detach(u);
+    buf_free(&u->scripts);
+    buf_free(&u->in);
     mem_free(MEM_CONN, u, sizeof *u);
 }
 
 /* ---- Sending fragments. */
 
-static void update_session(struct upstream *u, const struct proxy_job *j, struct buf *out)
+/* Makes the peer track keys as the client does. With `is_late`, changes may have gone unnoticed. */
+static void write_tracking(struct upstream *u, bool is_late, struct buf *out)
 {
-    size_t start = out->len;
-    peer__write_session(j, out);
-    struct bytes session = bytes_view(out->data + start, out->len - start);
-    if (bytes_equal(session, buf_bytes(&u->session))) {
-        out->len = start;
-        return;
+    const struct conn *c = u->client->conn;
+    const struct tracking *t = proxy_is_one_address(c) ? tracking_of(c) : NULL;
+    /* This node tells the client of its own prefixes. */
+    if (t != NULL && (t->how & TRACKING_BCAST) && u->link->twin != NULL) t = NULL;
+    if (likely(u->tracking == (t != NULL ? t->version : 0))) return;
+    u->tracking = t != NULL ? t->version : 0;
+    u->session.is_set = false;
+    tracking_write_for_peer(c, t, is_late, out);
+}
+
+static bool has_script(const struct upstream *u, const uint8_t *sha)
+{
+    for (size_t at = 0; at < u->scripts.len; at += SHA1_TEXT)
+        if (memcmp(u->scripts.data + at, sha, SHA1_TEXT) == 0) return true;
+    return false;
+}
+
+/* Gives the peer the text of the scripts that a job calls by hash, as far as this node has them. */
+static void write_scripts(struct upstream *u, const struct proxy_job *j, struct buf *out)
+{
+    for (size_t at = 0; at < j->scripts.len; at += SHA1_TEXT) {
+        struct bytes sha = bytes_view(j->scripts.data + at, SHA1_TEXT);
+        struct buf text = {.tag = MEM_CONN};
+        if (has_script(u, sha.data) || !script_text_of(sha, &text)) continue;
+        proxy_write_command(out, (struct bytes[]){BYTES_LIT("@LEARN"), buf_bytes(&text)}, 2);
+        buf_free(&text);
+        if (u->scripts.len == SCRIPTS_MAX * SHA1_TEXT) u->scripts.len = 0;
+        buf_add_bytes(&u->scripts, sha);
     }
-    u->session.len = 0;
-    buf_add_bytes(&u->session, session);
+}
+
+/* Writes the commands without a reply that must precede a fragment, and @ASKING. */
+static void write_preamble(struct upstream *u, const struct fragment *f, struct buf *out)
+{
+    if (u->fenced && u->sent == NULL) {
+        buf_add_bytes(out, BYTES_LIT("*1\r\n$7\r\n@RESUME\r\n"));
+        u->fenced = false;
+        /* The peer may have got a user that it lacked, or have forgotten a script. */
+        u->session.is_set = false;
+        u->scripts.len = 0;
+    }
+    if (f->job->flags & JOB_UNWATCH) buf_add_bytes(out, BYTES_LIT("*1\r\n$8\r\n@UNWATCH\r\n"));
+    write_tracking(u, false, out);
+    peer__write_session(f->job, &u->session, out);
+    write_scripts(u, f->job, out);
+    if (f->job->flags & JOB_SELECTS) u->session.is_set = false;
+    if (f->asking) buf_add_bytes(out, BYTES_LIT("*1\r\n$7\r\n@ASKING\r\n"));
+}
+
+void upstream__tell(struct upstream *u, struct bytes command)
+{
+    if (u != NULL && u->link != NULL && command.len > 0) link__write(u->link, u->channel, command);
+}
+
+void upstream__keep_told(struct proxy_client *p, struct topo_id id)
+{
+    struct buf *commands = &((struct proxy_worker *)part_state(p->worker, proxy))->scratch;
+    struct upstream *u = upstream__find(p, id);
+    if (u == NULL) u = upstream_open(p, id);
+    if (u->link == NULL || u->sent != NULL) return;
+    commands->len = 0;
+    write_tracking(u, true, commands);
+    peer__write_session(&(struct proxy_job){.client = p}, &u->session, commands);
+    upstream__tell(u, buf_bytes(commands));
 }
 
 void upstream__send(struct fragment *f)
 {
     assert(f->state == FRAGMENT_UNSENT);
     struct proxy_client *p = f->job->client;
+    struct buf *preamble = &((struct proxy_worker *)part_state(p->worker, proxy))->scratch;
     struct upstream *u = upstream__find(p, f->node);
     if (u == NULL) u = upstream_open(p, f->node);
-    struct buf *out = u->link != NULL ? &u->link->out : &u->early;
-    if (u->fenced && u->sent == NULL) {
-        buf_add_bytes(out, BYTES_LIT("*1\r\n$7\r\n@RESUME\r\n"));
-        u->fenced = false;
-        /* Resend @SESSION, because a user that the peer lacked may exist by now. */
-        u->session.len = 0;
+    if (u->lost && u->sent == NULL) u->was_delivered = false;
+    if (u->link != NULL) {
+        preamble->len = 0;
+        write_preamble(u, f, preamble);
+        upstream__tell(u, buf_bytes(preamble));
+        upstream__tell(u, buf_bytes(&f->request));
     }
-    if (f->job->flags & JOB_UNWATCH) buf_add_bytes(out, BYTES_LIT("*1\r\n$8\r\n@UNWATCH\r\n"));
-    update_session(u, f->job, out);
-    if (f->asking) buf_add_bytes(out, BYTES_LIT("*1\r\n$7\r\n@ASKING\r\n"));
-    buf_add_bytes(out, buf_bytes(&f->request));
-    if (f->job->flags & JOB_SELECTS) u->session.len = 0;
+    if (f->job->flags & JOB_BEGINS_TXN) p->txn.tag = u->tag;
     f->state = FRAGMENT_SENT;
     f->replies_due = f->commands + f->asking;
     f->reply.len = 0;
@@ -108,10 +168,16 @@ void upstream__send(struct fragment *f)
     p->in_flight++;
 }
 
-void upstreams__flush(struct proxy_client *p)
+bool upstreams__unblock(struct conn *c, struct bytes error)
 {
-    for (struct upstream *u = p->upstreams; u != NULL; u = u->next)
-        if (u->link != NULL && u->link->broken == NULL) flow_link_flush(u->link);
+    bool sent = false;
+    if (!proxy_blocks(c)) return false;
+    for (struct upstream *u = proxy__of(c)->upstreams; u != NULL; u = u->next) {
+        if (u->sent == NULL || u->link == NULL || u->link->kind == LINK_PLAIN) continue;
+        link__signal(u->link, u->channel, error.len > 0 ? FRAME_UNBLOCK_ERROR : FRAME_UNBLOCK);
+        sent = true;
+    }
+    return sent;
 }
 
 /* ---- Receiving replies. */
@@ -125,7 +191,7 @@ static int64_t token_length(struct bytes in, int64_t *count_out)
     if (line_end == NULL) return 0;
     if (type == RESP_SIMPLE || type == RESP_ERROR || type == RESP_BIGNUM)
         return line_end + 1 - in.data;
-    if (type == RESP_ARRAY || type == RESP_SET || type == RESP_MAP)
+    if (type == RESP_ARRAY || type == RESP_SET || type == RESP_MAP || type == RESP_PUSH)
         return (int64_t)dispatch_wire_head(in, count_out);
     return resp_value_skip(in.data, in.len);
 }
@@ -162,27 +228,48 @@ static void take_reply(struct upstream *u, struct bytes wire)
     if (last) fragment__answered(take_oldest(u));
 }
 
-static void read_replies(struct upstream *u)
+/* The push holds the array of the changed keys, or nothing if all may have changed. */
+static void take_invalidation(struct upstream *u, struct bytes wire)
 {
-    struct buf *in = &u->link->in;
+    size_t head = dispatch_wire_head(wire, &(int64_t){0});
+    if (tracking_of(u->client->conn) != NULL)
+        tracking_tell(u->client->conn, bytes_view(wire.data + head, wire.len - head));
+}
+
+/* Returns the length of the whole replies at the start of `in`. */
+static size_t read_replies(struct upstream *u, struct bytes in)
+{
     size_t at = 0;
-    while (at < in->len) {
-        struct bytes rest = bytes_view(in->data + at, in->len - at);
-        int64_t length = u->sent != NULL ? reply_length(u, rest) : -1;
+    while (at < in.len) {
+        struct bytes rest = bytes_view(in.data + at, in.len - at);
+        bool is_push = rest.data[0] == RESP_PUSH;
+        int64_t length = u->sent != NULL || is_push ? reply_length(u, rest) : -1;
         u->lost |= length < 0;
         if (length <= 0) break;
-        take_reply(u, bytes_view(rest.data, (size_t)length));
+        (is_push ? take_invalidation : take_reply)(u, bytes_view(rest.data, (size_t)length));
         at += (size_t)length;
     }
-    if (at > 0) buf_consume(in, at);
-    u->lost |= u->link->broken != NULL;
+    return at;
+}
+
+void upstream__hear(struct upstream *u, struct bytes data)
+{
+    proxy__wake(u->client);
+    if (u->lost || u->client->conn == NULL) return;
+    if (u->in.len == 0) {
+        size_t taken = read_replies(u, data);
+        if (taken < data.len) buf_add(&u->in, data.data + taken, data.len - taken);
+        return;
+    }
+    buf_add_bytes(&u->in, data);
+    size_t taken = read_replies(u, buf_bytes(&u->in));
+    if (taken > 0) buf_consume(&u->in, taken);
 }
 
 void upstreams__poll(struct proxy_client *p)
 {
     for (struct upstream **at = &p->upstreams; *at != NULL;) {
         struct upstream *u = *at;
-        if (u->link != NULL) read_replies(u);
         if (u->lost || p->conn == NULL) {
             *at = u->next;
             upstream_close(u);
@@ -192,15 +279,12 @@ void upstreams__poll(struct proxy_client *p)
     }
 }
 
-/* ---- Timeouts and redialing, checked once a second. */
+/* ---- Timeouts, checked once a second. */
 
 static bool is_hopeless(const struct upstream *u)
 {
-    const struct slotmap *m = u->client->worker->map;
-    uint16_t index = slotmap_node_find(m, u->node);
-    if (node.stopping || index == SLOTMAP_NONE || m->nodes[index].down) return true;
-    if (u->link == NULL) return u->silent_s > cluster_opts.node_timeout_ms / 1000 + 1;
-    return u->silent_s > SILENT_S_MAX && !proxy_blocks(u->client->conn);
+    if (u->sent != NULL && u->sent->is_optional && u->silent_s > OPTIONAL_SILENT_S_MAX) return true;
+    return node.stopping || (u->silent_s > SILENT_S_MAX && !proxy_blocks(u->client->conn));
 }
 
 void upstreams__cron(struct proxy_client *p)
@@ -212,15 +296,10 @@ void upstreams__cron(struct proxy_client *p)
     for (struct upstream *u = p->upstreams; u != NULL; u = u->next) {
         u->silent_s += u->sent != NULL;
         if (cancelled || is_hopeless(u)) {
-            if (u->link == NULL) p->waited_ms += u->silent_s * 1000;
             u->lost = true;
             proxy__wake(p);
-        } else if (u->link == NULL) {
-            dial__start(u); /* Dial again, because the bus does not report a failed dial. */
-        } else if (u->sent == NULL) {
-            buf_shrink(&u->link->in, KEEP_BYTES);
-            buf_shrink(&u->link->out, KEEP_BYTES);
-            buf_shrink(&u->link->wire, KEEP_BYTES);
+        } else if (u->in.len == 0) {
+            buf_free(&u->in);
         }
     }
 }

@@ -1,20 +1,23 @@
 /* Pub/sub across a cluster. PUBLISH reaches the subscribers of all nodes, and SPUBLISH those of
- * the publisher's group. Workers append messages to an outbox, and the control thread sends its
+ * the publisher's group. While the one address has subscribers, sharded messages and keyspace
+ * events go to all nodes too. Workers append messages to an outbox, and the control thread sends its
  * contents as one batch (cluster/control/broadcast.h). On the receiving node, worker 0 publishes
  * them. As in Redis, a disconnected node misses messages. */
 #include "cluster/control/broadcast.h"
 #include "node/cluster/cluster.h"
+#include "node/one_address.h"
 #include "node/pubsub/channels.h"
 #include "node/pubsub/pubsub_priv.h"
 
 struct record_head { /* The channel and the message follow this header. */
-    uint32_t sharded, channel_bytes, message_bytes;
+    uint32_t kind;   /* An enum broadcast_kind. */
+    uint32_t channel_bytes, message_bytes;
 };
 
 static struct {
     pthread_mutex_t lock;
     struct loop *loop;   /* The control thread's event loop, or NULL while it is closed. */
-    struct buf batch[2]; /* Indexed by `sharded`. */
+    struct buf batch[2]; /* For all nodes, and for this group. */
     bool posted;
     struct loop_post post;
 } outbox = {.lock = PTHREAD_MUTEX_INITIALIZER};
@@ -23,16 +26,18 @@ static _Atomic size_t arrived_bytes; /* Bytes received that worker 0 has yet to 
 
 /* ---- Sending messages to other nodes */
 
-void cluster_publish(const struct worker *w, bool sharded, struct bytes channel,
+void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct bytes channel,
                      struct bytes message)
 {
     const struct slotmap *m = w->map;
     uint16_t group = m->nodes[w->map_me].group;
+    bool stays = kind == BROADCAST_SHARD && !proxy_has_listeners() &&
+                 m->group_of[slot_of_key(channel)] == group;
     if (m->nodes_count == 1 ||
-        (sharded && (group == SLOTMAP_NONE || m->groups[group].members_count == 1)))
+        (stays && (group == SLOTMAP_NONE || m->groups[group].members_count == 1)))
         return;
-    struct record_head head = {sharded, (uint32_t)channel.len, (uint32_t)message.len};
-    struct buf *batch = &outbox.batch[sharded];
+    struct record_head head = {kind, (uint32_t)channel.len, (uint32_t)message.len};
+    struct buf *batch = &outbox.batch[stays];
     (void)pthread_mutex_lock(&outbox.lock);
     if (outbox.loop != NULL && batch->len < BROADCAST_BACKLOG_BYTES) {
         buf_add(batch, &head, sizeof head);
@@ -75,11 +80,14 @@ static void publish_batch(struct cluster_answer *answer, struct worker *w)
         const uint8_t *channel = a->batch.data + at + sizeof head;
         at += sizeof head + head.channel_bytes + head.message_bytes;
         if (at > a->batch.len) break;
-        enum channel_kind kind = head.sharded ? CHANNEL_SHARD : CHANNEL_PLAIN;
+        enum channel_kind kind = head.kind == BROADCAST_SHARD ? CHANNEL_SHARD : CHANNEL_PLAIN;
+        struct bytes name = bytes_view(channel, head.channel_bytes),
+                     message = bytes_view(channel + head.channel_bytes, head.message_bytes);
+        if (head.kind == BROADCAST_EVENT)
+            channel__publish_event(w, HEARD_AT_ONE_ADDRESS, name, message);
         /* A node of an earlier release lets its clients publish on any channel. */
-        if (channel_is_reserved(w, kind, bytes_view(channel, head.channel_bytes))) continue;
-        (void)channel_publish(w, kind, bytes_view(channel, head.channel_bytes),
-                              bytes_view(channel + head.channel_bytes, head.message_bytes));
+        else if (!channel_is_reserved(w, kind, name))
+            (void)channel_publish(w, kind, name, message);
     }
     atomic_fetch_sub(&arrived_bytes, a->batch.len);
     buf_free(&a->batch);

@@ -5,6 +5,7 @@
 
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
+#include "node/one_address.h"
 #include "node/pubsub/pubsub_priv.h"
 #include "node/push.h"
 #include "node/workspace/workspace.h"
@@ -25,6 +26,7 @@ static struct pubsub *pubsub_of(const struct worker *w)
 struct message {
     uint64_t hash; /* Hash of the channel. */
     enum channel_kind kind;
+    enum hearers by;
     /* Where the channel's name is in the bytes that follow: the channel and the message as bulk
      * strings. */
     uint32_t channel_at, channel_len;
@@ -33,6 +35,7 @@ struct message {
 struct delivery {
     struct worker *worker;
     enum channel_kind kind;
+    enum hearers by;
     struct bytes channel, payload; /* `payload` is already a RESP bulk string. */
 };
 
@@ -63,6 +66,8 @@ static void tell_page(void *delivery, const struct page *p)
     wire->len = 0;
     for (uint32_t i = 0; (e = idset_next(&p->who, &i)) != NULL;) {
         struct conn *c = w->conns[e->with];
+        if (d->by != HEARD_BY_ALL && proxy_is_one_address(c) != (d->by == HEARD_AT_ONE_ADDRESS))
+            continue;
         if (wire->len == 0 || bound != workspace_is_bound(c)) {
             bound = workspace_is_bound(c);
             write_message(wire, p, d, bound);
@@ -80,6 +85,7 @@ static void hear(struct worker *w, struct bytes body)
     size_t channel_at = sizeof m + m.channel_at, payload_at = channel_at + m.channel_len + 2;
     struct delivery d = {.worker = w,
                          .kind = m.kind,
+                         .by = m.by,
                          .channel = bytes_view(body.data + channel_at, m.channel_len),
                          .payload = bytes_view(body.data + payload_at, body.len - payload_at)};
     const struct page *p = subscribers_find(w, m.kind, m.hash, d.channel);
@@ -88,17 +94,23 @@ static void hear(struct worker *w, struct bytes body)
     if (m.kind == CHANNEL_PLAIN) subscribers_matching(w, d.kind, d.channel, tell_page, &d);
 }
 
-uint64_t channel_publish(struct worker *w, enum channel_kind kind, struct bytes channel,
-                         struct bytes message)
+static struct audience audience_of(enum channel_kind kind, uint64_t hash, struct bytes channel)
 {
     struct audience a = {.subscribers = 0};
-    uint64_t hash = hash_bytes(channel);
     audience_add(&a, kind, hash, channel);
     if (kind == CHANNEL_PLAIN) audience_add_matching(&a, CHANNEL_PATTERN, channel);
+    return a;
+}
+
+static uint64_t publish(struct worker *w, enum channel_kind kind, enum hearers by,
+                        struct bytes channel, struct bytes message)
+{
+    uint64_t hash = hash_bytes(channel);
+    struct audience a = audience_of(kind, hash, channel);
     if (a.workers == 0) return 0;
     struct buf *said = &pubsub_of(w)->said;
     struct reply reply = {.out = said, .proto = 2};
-    struct message m = {.hash = hash, .kind = kind, .channel_len = (uint32_t)channel.len};
+    struct message m = {.hash = hash, .kind = kind, .by = by, .channel_len = (uint32_t)channel.len};
     said->len = 0;
     buf_add(said, &m, sizeof m);
     reply_bulk(&reply, channel);
@@ -109,6 +121,24 @@ uint64_t channel_publish(struct worker *w, enum channel_kind kind, struct bytes 
         worker_tell(w, (uint32_t)__builtin_ctzll(left), hear, buf_bytes(said));
     if (said->cap > KEEP_BYTES) buf_free(said);
     return a.subscribers;
+}
+
+uint64_t channel_publish(struct worker *w, enum channel_kind kind, struct bytes channel,
+                         struct bytes message)
+{
+    return publish(w, kind, HEARD_BY_ALL, channel, message);
+}
+
+void channel__publish_event(struct worker *w, enum hearers by, struct bytes channel,
+                            struct bytes message)
+{
+    (void)publish(w, CHANNEL_PLAIN, by, channel, message);
+}
+
+void channel_run_audience(struct call *c)
+{
+    enum channel_kind kind = bytes_is(c->argv[1], "shard") ? CHANNEL_SHARD : CHANNEL_PLAIN;
+    reply_i64(c->reply, (int64_t)audience_of(kind, hash_bytes(c->argv[2]), c->argv[2]).subscribers);
 }
 
 /* Sentinel clients connect to the addresses that these events name, or stop using them. */
@@ -156,7 +186,9 @@ uint64_t channel_publish_everywhere(struct worker *w, enum channel_kind kind, st
                                     struct bytes message)
 {
     if (dispatch_feed != NULL) dispatch_feed->publish(kind == CHANNEL_SHARD, channel, message);
-    if (w->map != NULL) cluster_publish(w, kind == CHANNEL_SHARD, channel, message);
+    if (w->map != NULL)
+        cluster_publish(w, kind == CHANNEL_SHARD ? BROADCAST_SHARD : BROADCAST_PLAIN, channel,
+                        message);
     return channel_publish(w, kind, channel, message);
 }
 

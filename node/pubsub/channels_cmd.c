@@ -1,6 +1,7 @@
 /* The commands SUBSCRIBE, UNSUBSCRIBE and their variants, PUBLISH and PUBSUB. They run on the
  * connection's worker, and use the subscription tables in subscribers.c. */
 #include "node/commands.h"
+#include "node/one_address.h"
 #include "node/pubsub/channels.h"
 #include "node/pubsub/pubsub_priv.h"
 #include "node/workspace/workspace.h"
@@ -36,6 +37,7 @@ static void confirm(struct call *c, enum channel_kind kind, const char *word,
 
 static void subscribe(struct call *c, enum channel_kind kind)
 {
+    size_t start = c->reply->out->len;
     for (uint32_t i = 1; i < c->argc; i++) {
         if (channel_subscribe(call_conn(c), kind, c->argv[i]) == CHANNEL_NOMEM) {
             reply_error(c->reply, "OOM out of memory: cannot store this subscription");
@@ -43,6 +45,7 @@ static void subscribe(struct call *c, enum channel_kind kind)
         }
         confirm(c, kind, "subscribe", &c->argv[i]);
     }
+    if (!call_conn(c)->in_exec) proxy_announce(c, start);
 }
 
 struct leaving {
@@ -103,9 +106,25 @@ static void run_sunsubscribe(struct call *c)
 
 /* ---- PUBLISH */
 
+/* At the one address, adds the other nodes' subscribers to the reply that begins at `start`. */
+static void add_shares(struct call *c, size_t start, enum proxy_merge how, const struct bytes *argv,
+                       uint32_t argc)
+{
+    if (likely(!proxy_needs_shares(c))) return;
+    struct buf question = {.tag = MEM_REPLY};
+    proxy_write_command(&question, argv, argc);
+    proxy_add_shares(c, start, how, buf_bytes(&question));
+    buf_free(&question);
+}
+
 static void publish(struct call *c, enum channel_kind kind)
 {
+    size_t start = c->reply->out->len;
     channel__publish_for_client(call_conn(c)->worker, kind, c->argv, c->reply);
+    if (likely(!proxy_has_listeners())) return;
+    const struct bytes question[] = {
+        BYTES_LIT("@AUDIENCE"), bytes_of(kind == CHANNEL_SHARD ? "shard" : "plain"), c->argv[1]};
+    add_shares(c, start, MERGE_SUM, question, COUNT_OF(question));
 }
 
 void channel__publish(struct call *c)
@@ -149,18 +168,22 @@ static void list(struct call *c, enum channel_kind kind)
     struct listing l = {.reply = c->reply,
                         .pattern = c->argc == 3 ? &c->argv[2] : NULL,
                         .scope = workspace_scope(call_conn(c))};
+    size_t start = c->reply->out->len;
     struct reply_later later = reply_later(c->reply, '*');
     channels_each(kind, list_one, &l);
     reply_later_done(c->reply, later, l.count);
+    if (kind != CHANNEL_PATTERN) add_shares(c, start, MERGE_NAMES, c->argv, c->argc);
 }
 
 static void count_each(struct call *c, enum channel_kind kind)
 {
+    size_t start = c->reply->out->len;
     reply_array(c->reply, (int64_t)(c->argc - 2) * 2);
     for (uint32_t i = 2; i < c->argc; i++) {
         reply_bulk(c->reply, scope_remove(workspace_scope(call_conn(c)), c->argv[i]));
         reply_i64(c->reply, (int64_t)channel_subscribers(kind, c->argv[i]));
     }
+    add_shares(c, start, MERGE_COUNTS, c->argv, c->argc);
 }
 
 static void run_channels(struct call *c)
@@ -183,8 +206,19 @@ static void run_shardnumsub(struct call *c)
     count_each(c, CHANNEL_SHARD);
 }
 
+void channel_run_patterns(struct call *c)
+{
+    list(c, CHANNEL_PATTERN);
+}
+
 static void run_numpat(struct call *c)
 {
+    if (proxy_needs_shares(c)) {
+        size_t start = c->reply->out->len;
+        channel_run_patterns(c);
+        add_shares(c, start, MERGE_DISTINCT, &BYTES_LIT("@PATTERNS"), 1);
+        return;
+    }
     struct listing l = {.reply = &(struct reply){.muted = true},
                         .scope = workspace_scope(call_conn(c))};
     if (l.scope.len > 0) channels_each(CHANNEL_PATTERN, list_one, &l);

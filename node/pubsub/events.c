@@ -4,7 +4,10 @@
 
 #include <stdio.h>
 
+#include "node/cluster/cluster.h"
+#include "node/one_address.h"
 #include "node/pubsub/channels.h"
+#include "node/pubsub/pubsub_priv.h"
 #include "shard/base/scope.h"
 
 struct events_opts events_opts;
@@ -19,8 +22,11 @@ static void publish(const struct exec_event *e, struct bytes scope, const char *
     uint8_t *channel = arena_alloc(arena, len + of.len);
     memcpy(channel, head, len);
     if (of.len > 0) memcpy(channel + len, of.data, of.len);
-    (void)channel_publish(node.workers[e->shard->index], CHANNEL_PLAIN,
-                          scope_add(scope, bytes_view(channel, len + of.len), arena), message);
+    struct worker *w = node.workers[e->shard->index];
+    struct bytes name = scope_add(scope, bytes_view(channel, len + of.len), arena);
+    bool is_copy = w->map != NULL && !cluster_is_primary(w);
+    channel__publish_event(w, is_copy ? HEARD_AT_THIS_NODE : HEARD_BY_ALL, name, message);
+    if (!is_copy && proxy_has_listeners()) cluster_publish(w, BROADCAST_EVENT, name, message);
     arena_rewind(arena, mark);
 }
 
@@ -94,7 +100,9 @@ static void tell(const struct exec_event *e, struct bytes scope)
 static void on_event(void *ctx, const struct exec_event *e)
 {
     (void)ctx;
-    if (channels_total(CHANNEL_PLAIN) == 0 && channels_total(CHANNEL_PATTERN) == 0) return;
+    if (channels_total(CHANNEL_PLAIN) == 0 && channels_total(CHANNEL_PATTERN) == 0 &&
+        !proxy_has_listeners())
+        return;
     tell(e, BYTES_LIT(""));
     struct bytes scope = scope_of(e->key.name);
     if (scope.len == 0) return;

@@ -9,10 +9,18 @@
 void channel__publish(struct call *c); /* Runs PUBLISH. */
 void channel__spublish(struct call *c);
 
-/* In cluster mode, forwards a published message to all other nodes, or a sharded one to the
- * other members of this group. */
-void cluster_publish(const struct worker *w, bool sharded, struct bytes channel,
+/* The kinds of message between nodes. The numbers are part of the protocol. */
+enum broadcast_kind { BROADCAST_PLAIN, BROADCAST_SHARD, BROADCAST_EVENT };
+/* In cluster mode, forwards a message to all other nodes. A sharded one stays within this group if
+ * no other can have subscribers. */
+void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct bytes channel,
                      struct bytes message);
+
+/* Who hears a keyspace event. A client of the one address hears the primaries of all groups, and
+ * any other client its own node. */
+enum hearers { HEARD_BY_ALL, HEARD_AT_ONE_ADDRESS, HEARD_AT_THIS_NODE };
+void channel__publish_event(struct worker *w, enum hearers by, struct bytes channel,
+                            struct bytes message);
 
 /* True for a channel on which only the cluster publishes. */
 bool channel_is_reserved(const struct worker *w, enum channel_kind kind, struct bytes channel);

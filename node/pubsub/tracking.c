@@ -7,6 +7,7 @@
 #include <pthread.h>
 #include <stdlib.h>
 
+#include "node/cluster/cluster.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/forward.h"
 #include "node/pubsub/subscribers.h"
@@ -155,6 +156,13 @@ static void deliver(struct conn *c, struct bytes keys, bool redirected)
     struct buf *wire = &trackings_of(c->worker)->wire;
     struct reply reply = {.out = wire, .proto = c->session.proto};
     wire->len = 0;
+    if (conn_is_peer(c)) {
+        if (!cluster_is_primary(c->worker)) return; /* The client hears of it from the primary. */
+        buf_add_bytes(wire, keys.len > 0 ? BYTES_LIT(">1\r\n") : BYTES_LIT(">0\r\n"));
+        buf_add_bytes(wire, keys);
+        conn_push_here(c, buf_bytes(wire));
+        return;
+    }
     if (reply.proto == 3) {
         reply_push(&reply, 2);
         reply_bulk_text(&reply, word);
@@ -211,7 +219,7 @@ static void hear_redirected(struct worker *w, struct bytes body)
         worker_tell(w, r.from.home, hear_broken, bytes_view(body.data, sizeof r));
 }
 
-static void tell(struct conn *c, struct bytes keys)
+void tracking_tell(struct conn *c, struct bytes keys)
 {
     struct worker *w = c->worker;
     const struct tracking *t = tracking_of(c);
@@ -250,7 +258,7 @@ void tracking_hear_key(struct worker *w, struct bytes body)
         const struct tracking *t = c != NULL ? tracking_of(c) : NULL;
         if (t == NULL || (t->how & TRACKING_BCAST)) continue;
         if ((t->how & TRACKING_NOLOOP) && news.by == e.id) continue;
-        tell(c, buf_bytes(&key));
+        tracking_tell(c, buf_bytes(&key));
     }
     buf_free(&key);
 }
@@ -325,9 +333,9 @@ static void tell_page(struct worker *w, const struct page *p, const struct chang
     for (uint32_t i = 0; any && (e = idset_next(&p->who, &i)) != NULL;) {
         struct conn *c = w->conns[e->with];
         if (!(tracking_of(c)->how & TRACKING_NOLOOP))
-            tell(c, buf_bytes(&all));
+            tracking_tell(c, buf_bytes(&all));
         else if (write_keys(&others, list, n, c->id))
-            tell(c, buf_bytes(&others));
+            tracking_tell(c, buf_bytes(&others));
     }
     buf_free(&all);
     buf_free(&others);
@@ -378,7 +386,7 @@ static void tell_changes(struct worker *w)
 static void tell_all_flushed(struct conn *c, void *ctx)
 {
     (void)ctx;
-    if (tracking_of(c) != NULL) tell(c, bytes_view(NULL, 0));
+    if (tracking_of(c) != NULL) tracking_tell(c, bytes_view(NULL, 0));
 }
 
 /* Runs after push.c has delivered this iteration's changes (see the order in parts.def). */
@@ -476,7 +484,8 @@ static enum admission admit(struct conn *c, struct request *rq)
     if (t == NULL) return ADMISSION_RUN;
     if (waits_for_eviction(c, t, rq)) return ADMISSION_WAIT;
     if (t->how & TRACKING_BCAST) return ADMISSION_RUN;
-    bool keeps = may_keep(c, t, rq);
+    bool keeps = conn_is_peer(c) ? t->keeps : may_keep(c, t, rq);
+    t->keeps = keeps;
     /* A queued command is recorded at EXEC. */
     if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return ADMISSION_RUN;
     bool runs_others = rq->spec->spread == SPREAD_SCRIPT || (c->flags & CONN_MULTI);

@@ -18,6 +18,8 @@ enum tracking_how {
 struct tracking { /* Per-connection state, which exists only while tracking is on. */
     uint32_t how;
     bool scripts;       /* The reads of the connection's scripts and EXECs are being tracked. */
+    bool keeps;         /* The client caches what its current request reads. */
+    uint64_t version;   /* Differs after each CLIENT TRACKING ON. */
     struct for_conn to; /* The REDIRECT target. Its id is 0 if there is none. */
     /* CLIENT CACHING applies to the request after this value of conn.commands. */
     uint64_t caching_at;
@@ -30,6 +32,17 @@ static inline struct tracking *tracking_of(const struct conn *c)
 
 /* Turns tracking off, for CLIENT TRACKING OFF, RESET and closing. */
 void tracking_leave(struct conn *c);
+
+/* Sends an invalidation to c, which tracks. `keys` is a RESP array, or empty for all keys. */
+void tracking_tell(struct conn *c, struct bytes keys);
+
+/* ---- At the one address, a client's peers on other nodes track for it (node/proxy/listeners.c).
+ * They push each invalidation back as the array of its keys, or as an empty push. */
+/* Writes the command that makes a peer track like `t`, or stop if that is NULL. With `is_late` the
+ * peer first invalidates all keys. */
+void tracking_write_for_peer(const struct conn *c, const struct tracking *t, bool is_late,
+                             struct buf *out);
+cmd_run_conn tracking_run_for_peer; /* Runs that command, which has no reply. */
 
 /* An invalidation from tracked.c. It is followed by `readers` times struct entry, and then the
  * key. */

@@ -4,6 +4,7 @@
 
 #include "node/admin/client.h"
 #include "node/commands.h"
+#include "node/one_address.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracking.h"
 #include "node/workspace/workspace.h"
@@ -14,7 +15,7 @@ struct asked {
     struct scope scope; /* The connection's workspace. */
     uint64_t redirect;
     uint32_t how;
-    bool on;
+    bool on, is_late;
     uint32_t prefixes;
     struct buf names; /* The prefixes, each as a uint32_t length and its bytes. */
 };
@@ -40,6 +41,14 @@ static struct bytes next_prefix(const struct asked *a, size_t *at)
     struct bytes name = bytes_view(a->names.data + *at + sizeof len, len);
     *at += sizeof len + len;
     return name;
+}
+
+static void add_prefix(struct asked *a, struct bytes name)
+{
+    uint32_t len = (uint32_t)name.len;
+    buf_add(&a->names, &len, sizeof len);
+    buf_add_bytes(&a->names, name);
+    a->prefixes++;
 }
 
 /* ---- parsing the options */
@@ -73,12 +82,7 @@ static const char *parse_option(const struct call *c, uint32_t *i, struct asked 
         return NULL;
     }
     if (!more || !bytes_is(c->argv[*i], "prefix")) return ERR_SYNTAX;
-    struct bytes name =
-        scope_add(scope_bytes(&a->scope), c->argv[++*i], &call_conn(c)->worker->args);
-    uint32_t len = (uint32_t)name.len;
-    buf_add(&a->names, &len, sizeof len);
-    buf_add_bytes(&a->names, name);
-    a->prefixes++;
+    add_prefix(a, scope_add(scope_bytes(&a->scope), c->argv[++*i], &call_conn(c)->worker->args));
     return NULL;
 }
 
@@ -190,40 +194,61 @@ static void subscribe(struct conn *c, const struct asked *a)
     if (a->prefixes == 0) (void)channel_subscribe(c, CHANNEL_KEYS, scope_bytes(&a->scope));
 }
 
-/* Returns false after replying an error. */
-static bool turn_on(struct call *c, const struct asked *a, const struct for_conn *to)
+static void turn_on(struct conn *c, const struct asked *a, const struct for_conn *to)
 {
-    struct conn *conn = call_conn(c);
-    struct tracking *t = tracking_of(conn);
-    const char *error = a->redirect != 0 && to->id == 0
-                            ? "ERR The client ID you want redirect to does not exist"
-                            : check_modes(t, a);
-    if (error != NULL) {
-        reply_error(c->reply, error);
-        return false;
-    }
-    if (!check_prefixes(c, a)) return false;
+    struct tracking *t = tracking_of(c);
     if (t == NULL) {
-        t = conn->part[CONN_PART(tracking)] = mem_zalloc(MEM_CONN, sizeof *t);
+        t = c->part[CONN_PART(tracking)] = mem_zalloc(MEM_CONN, sizeof *t);
         atomic_fetch_add_explicit(&tracking_clients, 1, memory_order_relaxed);
     }
     t->how = a->how;
     t->to = *to;
-    if (a->how & TRACKING_BCAST) subscribe(conn, a);
-    conn_review(conn);
-    reply_ok(c->reply);
-    return true;
+    t->version = c->commands;
+    if (a->how & TRACKING_BCAST) subscribe(c, a);
+    conn_review(c);
+}
+
+static void turn_on_for_client(struct call *c, const struct asked *a, const struct for_conn *to)
+{
+    const char *error = check_modes(tracking_of(call_conn(c)), a);
+    if (a->redirect != 0 && to->id == 0)
+        error = proxy_needs_shares(c) ? "ERR The client ID you want redirect to does not exist on "
+                                        "this node. Use RESP3, or connect both to one node"
+                                      : "ERR The client ID you want redirect to does not exist";
+    if (error != NULL) {
+        reply_error(c->reply, error);
+    } else if (check_prefixes(c, a)) {
+        turn_on(call_conn(c), a, to);
+        reply_ok(c->reply);
+        proxy_announce(c, 0);
+    }
 }
 
 static void listening(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct asked *a = arg;
+    struct conn *conn = call_conn(c);
     struct for_conn to = {.id = 0};
     for (uint32_t i = 0; i < count; i++)
         if (parts[i].len > 0) memcpy(&to, parts[i].data, sizeof to);
-    if (c->conn != NULL) (void)turn_on(c, a, &to);
+    if (conn != NULL && conn_is_peer(conn)) {
+        channel_leave_kind(conn, CHANNEL_KEYS, NULL, NULL);
+        turn_on(conn, a, &to);
+        if (a->is_late) tracking_tell(conn, bytes_view(NULL, 0));
+    } else if (conn != NULL) {
+        turn_on_for_client(c, a, &to);
+    }
     atomic_fetch_sub_explicit(&tracking_clients, 1, memory_order_relaxed);
     asked_free(a);
+}
+
+/* Counts the client now, so that no shard stops listening meanwhile. Its later requests wait, so
+ * that they are tracked. */
+static void begin_listening(struct call *c, struct asked *a)
+{
+    atomic_fetch_add_explicit(&tracking_clients, 1, memory_order_seq_cst);
+    conn_wait(call_conn(c), WAIT_ORDER);
+    worker_everywhere(c, listen_part, listening, a);
 }
 
 static void run_tracking(struct call *c)
@@ -232,11 +257,7 @@ static void run_tracking(struct call *c)
     a->scope = scope_copy(workspace_scope(call_conn(c)));
     const char *error = parse(c, a);
     if (error == NULL && a->on) {
-        /* Count the client now, so that no shard stops listening meanwhile. Its later requests
-         * wait, so that they are tracked. */
-        atomic_fetch_add_explicit(&tracking_clients, 1, memory_order_seq_cst);
-        conn_wait(call_conn(c), WAIT_ORDER);
-        worker_everywhere(c, listen_part, listening, a);
+        begin_listening(c, a);
         return;
     }
     asked_free(a);
@@ -246,6 +267,39 @@ static void run_tracking(struct call *c)
     }
     tracking_leave(call_conn(c));
     reply_ok(c->reply);
+}
+
+/* ---- @TRACK how is-late [prefix …], by which a peer tracks for its client. `how` is -1 for off. */
+
+static void write_prefix(void *reply, struct bytes name)
+{
+    reply_bulk(reply, name);
+}
+
+void tracking_write_for_peer(const struct conn *c, const struct tracking *t, bool is_late,
+                             struct buf *out)
+{
+    struct reply r = {.out = out, .proto = 2};
+    reply_array(&r, 3 + channel_count(c, CHANNEL_KEYS));
+    reply_bulk_text(&r, "@TRACK");
+    reply_bulk_i64(&r, t != NULL ? (int64_t)(t->how & (TRACKING_BCAST | TRACKING_NOLOOP)) : -1);
+    reply_bulk_i64(&r, is_late);
+    channel_each_of(c, CHANNEL_KEYS, write_prefix, &r);
+}
+
+void tracking_run_for_peer(struct call *c)
+{
+    int64_t how;
+    if (!num_parse_i64(c->argv[1], &how) || how < 0) {
+        tracking_leave(call_conn(c));
+        return;
+    }
+    struct asked *a = asked_new();
+    a->how = (uint32_t)how;
+    a->is_late = bytes_is(c->argv[2], "1");
+    for (uint32_t i = 3; i < c->argc; i++)
+        add_prefix(a, c->argv[i]);
+    begin_listening(c, a);
 }
 
 /* ---- the other subcommands */

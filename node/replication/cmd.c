@@ -8,6 +8,7 @@
 #include "node/replication/psync/replicas.h"
 #include "node/replication/role.h"
 #include "node/replication/wait.h"
+#include "node/sentinel_port.h"
 
 /* ---- ROLE */
 
@@ -31,6 +32,10 @@ static void list_replica(void *ctx, const struct role_replica *r)
 static void run_role(struct call *c)
 {
     static const char *const links[] = {"connect", "connecting", "sync", "connected"};
+    if (call_conn(c)->flags & CONN_SENTINEL_PORT) {
+        sentinel_reply_role(c->reply);
+        return;
+    }
     if (role_is_replica()) {
         struct role_primary p;
         (void)role_primary(&p);
@@ -76,12 +81,12 @@ static const struct cmd_spec subs[] = {
 static const struct cmd_spec rows[] = {
     {.name = "CLIENT", .subs = subs, .subs_count = COUNT_OF(subs)},
     {.name = "FAILOVER", .run_conn = failover_run, .arity = -1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_STALE, REPLICATION, .preset = PRESET_ADMIN, .since = "6.2.0", .summary = "Changes places with a replica, losing no write.", .syntax = "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]"},
-    {.name = "PSYNC", SYNCS, .arity = -3, .preset = PRESET_ADMIN, .traits = TRAIT_BREAKS_REPLIES, .since = "2.8.0", .summary = "Asks for the replication stream from an offset on.", .syntax = "replicationid offset"},
+    {.name = "PSYNC", SYNCS, .arity = -3, .preset = PRESET_ADMIN, .proxy = VIA_ONE_GROUP, .traits = TRAIT_BREAKS_REPLIES, .since = "2.8.0", .summary = "Asks for the replication stream from an offset on.", .syntax = "replicationid offset"},
     {.name = "REPLCONF", .run_conn = replicas_run_replconf, .arity = -1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_ALLOW_BUSY, REPLICATION, .preset = PRESET_ADMIN, .traits = TRAIT_BREAKS_REPLIES, .since = "3.0.0", .summary = "Tells a primary about its replica.", .syntax = "[option value [option value ...]]"},
     {.name = "REPLICAOF", REPLICAOF, .preset = PRESET_ADMIN, .since = "5.0.0", .summary = "Makes the node a replica of another, or a primary.", .syntax = "<host port | NO ONE>"},
     {.name = "ROLE", .run_conn = run_role, .arity = 1, .flags = CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_FAST, REPLICATION, .preset = PRESET_ADMIN, .since = "2.8.12", .summary = "Returns the node's part in replication.", .syntax = ""},
     {.name = "SLAVEOF", REPLICAOF, .preset = PRESET_ADMIN, .since = "1.0.0", .summary = "The old name of REPLICAOF.", .syntax = "<host port | NO ONE>"},
-    {.name = "SYNC", SYNCS, .arity = 1, .preset = PRESET_ADMIN, .traits = TRAIT_BREAKS_REPLIES, .since = "1.0.0", .summary = "Asks for a snapshot and the replication stream.", .syntax = ""},
+    {.name = "SYNC", SYNCS, .arity = 1, .preset = PRESET_ADMIN, .proxy = VIA_ONE_GROUP, .traits = TRAIT_BREAKS_REPLIES, .since = "1.0.0", .summary = "Asks for a snapshot and the replication stream.", .syntax = ""},
     {.name = "WAIT", .run_conn = wait_run, .arity = 3, WAITS, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .proxy = VIA_WAIT, .script = IN_SCRIPT_RUNS, .since = "3.0.0", .summary = "Returns how many replicas have the writes of this connection.", .syntax = "numreplicas timeout", .tips = "request_policy:all_shards response_policy:agg_min"},
     {.name = "WAITAOF", .run_conn = wait_run_aof, .arity = 4, WAITS, .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .proxy = VIA_WAIT, .script = IN_SCRIPT_RUNS, .since = "7.2.0", .summary = "Waits until the writes of this connection are on the disk.", .syntax = "numlocal numreplicas timeout", .tips = "request_policy:all_shards response_policy:agg_min"},
 };

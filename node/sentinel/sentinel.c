@@ -1,12 +1,18 @@
 /* node/sentinel/sentinel.c: lets clients that find their primary through Redis Sentinel use a
  * cluster in which one group has all slots. Every node acts as a sentinel, and answers on the
  * client's worker from its slot map. The last section runs on the control thread. */
+#include "node/sentinel_port.h"
+
 #include <stdio.h>
 
 #include "cluster/control/meta.h"
 #include "node/cluster/cluster.h"
 #include "node/config/rows.h"
+#include "node/dispatch/dispatch.h"
+#include "node/one_address.h"
 #include "node/pubsub/channels.h"
+#include "shard/base/log.h"
+#include "shard/rt/sock.h"
 
 #define NO_SUCH_MASTER "ERR No such master with that name"
 #define TELL_MS 1000u
@@ -14,6 +20,37 @@
 static char master_name[128];
 /* was_asked: a client has sent SENTINEL to this node. is_in_use: to this node or another. */
 static atomic_bool was_asked, is_in_use;
+
+/* The Sentinel ports of the other members, as they have told them. */
+static struct {
+    pthread_mutex_t lock;
+    struct told_port {
+        struct topo_id node;
+        uint16_t port;
+    } at[TOPOLOGY_NODES_MAX];
+    uint32_t count;
+} ports = {.lock = PTHREAD_MUTEX_INITIALIZER};
+
+/* Returns the node's entry, adding one if necessary. Call it under the lock. */
+static struct told_port *entry_of(struct topo_id id)
+{
+    uint32_t i = 0;
+    while (i < ports.count && !topo_id_equal(ports.at[i].node, id))
+        i++;
+    if (i == ports.count) {
+        if (ports.count == COUNT_OF(ports.at)) i = ports.count = 0;
+        ports.at[ports.count++] = (struct told_port){.node = id};
+    }
+    return &ports.at[i];
+}
+
+static uint16_t sentinel_port_of(struct topo_id id)
+{
+    (void)pthread_mutex_lock(&ports.lock);
+    uint16_t port = entry_of(id)->port;
+    (void)pthread_mutex_unlock(&ports.lock);
+    return port;
+}
 
 /* Returns the group that owns all assigned slots, or NULL if there is no such group. */
 static const struct slotmap_group *only_group(const struct slotmap *map)
@@ -49,6 +86,7 @@ struct query {
     struct cluster_view view;
     struct cluster_client client;
     const struct slotmap_group *group;
+    bool is_sentinel_port;
 };
 
 static void field(const struct query *q, const char *name, const char *value)
@@ -75,6 +113,7 @@ static void reply_instance(const struct query *q, uint16_t at, const char *role,
     const struct topo_node_info *info = &q->view.map->nodes[at].info;
     struct address a = address_of(info, q->client);
     bool is_master = strcmp(role, "master") == 0;
+    if (q->is_sentinel_port && strcmp(role, "sentinel") == 0) a.port = sentinel_port_of(info->id);
     bool is_suspect = is_down(q, at) || q->view.peers[at].suspected;
     char text[sizeof a.host + 8];
     (void)snprintf(text, sizeof text, "%s:%u", a.host, a.port);
@@ -139,9 +178,16 @@ static void reply_replicas(const struct query *q)
 
 static void reply_sentinels(const struct query *q)
 {
-    reply_array(q->reply, q->view.map->nodes_count - 1);
-    for (uint32_t at = 0; at < q->view.map->nodes_count; at++)
-        if (at != q->view.me) reply_instance(q, (uint16_t)at, "sentinel", 0);
+    struct reply_later later = reply_later(q->reply, '*');
+    int64_t count = 0;
+    for (uint32_t at = 0; at < q->view.map->nodes_count; at++) {
+        if (at == q->view.me ||
+            (q->is_sentinel_port && sentinel_port_of(q->view.map->nodes[at].info.id) == 0))
+            continue;
+        reply_instance(q, (uint16_t)at, "sentinel", 0);
+        count++;
+    }
+    reply_later_done(q->reply, later, count);
 }
 
 static void reply_quorum(const struct query *q)
@@ -155,8 +201,9 @@ static void reply_quorum(const struct query *q)
 static void answer(struct call *c, void (*say)(const struct query *q))
 {
     if (!cluster_is_on(c)) return;
-    const struct conn *conn = call_conn(c);
+    struct conn *conn = call_conn(c);
     struct query q = {.reply = c->reply,
+                      .is_sentinel_port = conn->flags & CONN_SENTINEL_PORT,
                       .client = cluster_client_of(conn),
                       .group = only_group(conn->worker->map)};
     bool is_named = c->argc == 2 || bytes_equal(c->argv[2], bytes_of(master_name));
@@ -169,6 +216,7 @@ static void answer(struct call *c, void (*say)(const struct query *q))
         reply_error(c->reply, NO_SUCH_MASTER);
     } else {
         was_asked = is_in_use = true;
+        conn->flags |= CONN_ASKS_SENTINEL;
         q.view = cluster_view_open(conn->worker, q.client.tls);
         say(&q);
         cluster_view_close(&q.view);
@@ -214,11 +262,66 @@ static const struct cmd_spec commands[] = {
 };
 static const struct directive rows[] = {
     TEXT("cluster-sentinel-name", master_name, "mymaster", LIVE, .shared = true),
+    U32("cluster-sentinel-port", config.sentinel_port, "0", 0, 65535, START),
 };
 // clang-format on
 
 const struct cmd_table sentinel_cmds = {.rows = commands, .count = COUNT_OF(commands)};
 CONFIG_SUBJECT(sentinel);
+
+/* ---- The port that calls itself a sentinel. */
+
+static void conn_opened(struct conn *c)
+{
+    if (config.sentinel_port != 0 && !(c->flags & CONN_UNIX) && c->stream.fd >= 0 &&
+        sock_local_port(c->stream.fd) == config.sentinel_port)
+        c->flags |= CONN_SENTINEL_PORT;
+}
+
+const char *sentinel_mode_for(const struct conn *c)
+{
+    if (c != NULL && (c->flags & CONN_SENTINEL_PORT)) return "sentinel";
+    return config.cluster_enabled ? "cluster" : "standalone";
+}
+
+bool sentinel_admits(struct conn *c, const struct request *rq)
+{
+    if (!(rq->spec->flags & (CMD_WRITE | CMD_READONLY)) && spec_key_specs(rq->spec) == 0)
+        return true;
+    dispatch_refuse(c, rq,
+                    "ERR This port is a Sentinel and has no data. SENTINEL GET-MASTER-ADDR-BY-NAME "
+                    "names the primary");
+    return false;
+}
+
+void sentinel_reply_role(struct reply *reply)
+{
+    reply_array(reply, 2);
+    reply_bulk_text(reply, "sentinel");
+    reply_array(reply, 1);
+    reply_bulk_text(reply, master_name);
+}
+
+void sentinel_info(const struct conn *c, struct info_writer *w)
+{
+    const struct slotmap *m = c->worker->map;
+    const struct slotmap_group *g = m != NULL ? only_group(m) : NULL;
+    info_section(w, "Sentinel");
+    info_u64(w, "sentinel_masters", g != NULL);
+    info_u64(w, "sentinel_tilt", 0);
+    if (g == NULL) return;
+    struct address a = address_of(&m->nodes[g->primary].info, cluster_client_of(c));
+    info_fmt(w, "master0", "name=%s,status=%s,address=%s:%u,slaves=%u,sentinels=%u", master_name,
+             m->nodes[g->primary].down ? "odown" : "ok", a.host, a.port, g->members_count - 1u,
+             m->nodes_count);
+}
+
+static bool init(void)
+{
+    if (config.sentinel_port == 0 || config.cluster_enabled) return true;
+    log_warning("start", "cluster-sentinel-port needs cluster-enabled yes");
+    return false;
+}
 
 /* ---- Reacting to a failover. */
 
@@ -228,14 +331,26 @@ struct sentinel {
     struct address address;
 };
 
-/* Disconnects a client of a demoted primary, as Sentinel does. Such clients do not follow MOVED,
- * but they ask for the primary again when they lose their connection. */
+static void note_switch_channel(void *found, struct bytes name)
+{
+    *(bool *)found |= bytes_equal(name, BYTES_LIT("+switch-master"));
+}
+
+/* Returns true if the client has not come to this node because it was the primary. */
+static bool may_stay(const struct conn *c)
+{
+    const uint32_t others = CONN_PEER | CONN_ADMIN_PORT | CONN_SENTINEL_PORT | CONN_ASKS_SENTINEL;
+    bool stays = (c->flags & others) || c->session.user == ACL_NODE || c->session.wants_node ||
+                 proxy_is_asked_for(c);
+    channel_each_of(c, CHANNEL_PLAIN, note_switch_channel, &stays);
+    return stays;
+}
+
+/* Disconnects a client of a demoted primary, as Sentinel does. It then asks for the primary again. */
 static void disconnect(struct conn *c, void *unused)
 {
     (void)unused;
-    bool is_client = c->session.user != ACL_NODE && !conn_is_peer(c);
-    if (is_client && channel_count(c, CHANNEL_PLAIN) + channel_count(c, CHANNEL_PATTERN) == 0)
-        conn_close_after_reply(c);
+    if (!may_stay(c)) conn_close_after_reply(c);
 }
 
 static void announce(struct worker *w, const struct address *from, const struct address *to)
@@ -261,35 +376,47 @@ static void go_on(struct worker *w)
     s->address = address_of(primary, client);
     if (topo_id_is_none(before.primary) || topo_id_equal(before.primary, s->primary)) return;
     if (w->index == 0) announce(w, &before.address, &s->address);
-    if (is_in_use && cluster_opts.mode == CLUSTER_MODE_REDIRECT &&
-        topo_id_equal(before.primary, w->map->nodes[w->map_me].info.id))
+    if (is_in_use && topo_id_equal(before.primary, w->map->nodes[w->map_me].info.id))
         worker_each_conn(w, disconnect, NULL);
 }
 
-const struct worker_part sentinel_part = {
-    .state_bytes = sizeof(struct sentinel), .cluster_only = true, .go_on = go_on};
+const struct worker_part sentinel_part = {.state_bytes = sizeof(struct sentinel),
+                                          .cluster_only = true,
+                                          .init = init,
+                                          .conn_opened = conn_opened,
+                                          .go_on = go_on};
 
 /* ---- On the control thread. A client may query one node and use another, so this node tells
- * the group's members that Sentinel clients exist. */
+ * the group's members that Sentinel clients exist, and which Sentinel port it has. */
 
 static void tick(struct loop *l)
 {
     static uint64_t tell_at_ms;
     const struct topology *t = ctl_topology(loop_ctl(l));
-    if (!was_asked || loop_now_ms(l) < tell_at_ms || topology_level(t) < 2) return;
+    if ((!was_asked && config.sentinel_port == 0) || loop_now_ms(l) < tell_at_ms ||
+        topology_level(t) < 2)
+        return;
     const struct topo_group *g = topology_owner(t, 0);
+    uint16_t port = (uint16_t)config.sentinel_port;
+    struct bytes body =
+        bytes_view(&port, port != 0 && topology_level(t) >= ONE_ADDRESS_LEVEL ? sizeof port : 0);
     tell_at_ms = loop_now_ms(l) + TELL_MS;
     for (uint32_t i = 0; g != NULL && i < g->members_count; i++)
         if (loop_link(l, g->members[i].node))
-            (void)bus_send(loop_bus(l), g->members[i].node, BUS_META, META_SENTINEL, BYTES_LIT(""));
+            (void)bus_send(loop_bus(l), g->members[i].node, BUS_META, META_SENTINEL, body);
 }
 
 static bool on_message(struct loop *l, const struct bus_node *from, uint16_t channel, uint8_t type,
                        struct bytes body)
 {
-    (void)l, (void)from, (void)body;
+    uint16_t port = 0;
+    (void)l;
     if (channel != BUS_META || type != META_SENTINEL) return false;
     is_in_use = true;
+    if (body.len == sizeof port) memcpy(&port, body.data, sizeof port);
+    (void)pthread_mutex_lock(&ports.lock);
+    entry_of(from->id)->port = port;
+    (void)pthread_mutex_unlock(&ports.lock);
     return true;
 }
 

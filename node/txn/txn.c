@@ -1,6 +1,8 @@
 /* TXN BEGIN, COMMIT and ABORT, and the requests between them. Commands run on a draft, the
  * transaction's private copies of its keys (engines/txn). Each request is a step
  * so the thread that runs it owns the draft. */
+#include "node/txn/txn.h"
+
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -8,6 +10,7 @@
 #include "engines/txn/draft.h"
 #include "node/admin/info.h"
 #include "node/cluster/cluster.h"
+#include "node/cluster/fence.h"
 #include "node/commands.h"
 #include "node/dispatch/admit.h"
 #include "node/dispatch/ask.h"
@@ -15,7 +18,7 @@
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/forward.h"
 #include "node/migration/migration.h"
-#include "node/proxy/proxy.h"
+#include "node/one_address.h"
 #include "node/pubsub/channels.h"
 #include "node/txn/rights.h"
 #include "node/workspace/workspace.h"
@@ -27,6 +30,9 @@
 #define TOO_LONG                                                                                   \
     "ERR transaction too large: it has too many commands. Split it, or raise txn-max-bytes"
 #define CONFLICT "-TXNCONFLICT"
+#define NOT_HERE                                                                                   \
+    "TXNCONFLICT slot %u is moving, or has moved to another node. Nothing was committed: retry "   \
+    "the transaction"
 
 enum outcome { ABORTED, COMMITTED, CONFLICTED, TIMED_OUT, OUTCOMES };
 
@@ -38,8 +44,9 @@ struct transaction {
         *conn; /* NULL if the connection left the transaction while a step waited for its shards. */
     struct request rq; /* The request of the current step. */
     bool read_committed, stepping, step_ok;
-    struct timer hold;    /* Armed while the commit waits for a repeated search. */
-    uint64_t held_at;     /* ask_releases() when that wait began. */
+    bool is_away;      /* It runs on another node, which counts its outcome (node/proxy/away.c). */
+    struct timer hold; /* Armed while the commit waits for a repeated search. */
+    uint64_t held_at;  /* ask_releases() when that wait began. */
     enum outcome outcome; /* How the transaction would be counted if it ended now. */
     uint64_t used_ms, bytes;
     uint32_t refused;
@@ -85,6 +92,7 @@ static void end(struct transaction *t)
     struct transactions *all = all_of(t->worker);
     if (timer_armed(&t->hold)) timer_cancel(t->worker->shard.reactor.timers, &t->hold);
     if (t->conn != NULL) {
+        if (t->is_away) proxy_abort_txn(t->conn);
         t->conn->flags &= ~(uint32_t)CONN_TXN;
         t->conn->part[CONN_PART(txn)] = NULL;
         t->conn = NULL;
@@ -92,12 +100,12 @@ static void end(struct transaction *t)
     if (t->stepping) return; /* start() calls this function again. */
     roll_back(t);
     stat_bump(&all->open, UINT64_MAX);
-    if (t->outcome != TIMED_OUT) stat_bump(&all->ended[t->outcome], 1);
+    if (t->outcome != TIMED_OUT && !t->is_away) stat_bump(&all->ended[t->outcome], 1);
     buf_free(&t->conflict);
     mem_free(MEM_CONN, t, sizeof *t);
 }
 
-static void txn_reset(struct conn *c)
+void txn_abort(struct conn *c)
 {
     if (txn_of(c) != NULL) end(txn_of(c));
 }
@@ -108,7 +116,7 @@ static void run_commit(struct call *call)
     reply_error(call->reply, NOT_OPEN);
 }
 
-static bool is_commit(const struct cmd_spec *spec)
+bool txn_is_commit(const struct cmd_spec *spec)
 {
     return spec != NULL && spec->run_conn == run_commit;
 }
@@ -117,7 +125,7 @@ static void txn_refused(struct conn *c, const struct cmd_spec *spec)
 {
     struct transaction *t = txn_of(c);
     if (t == NULL) return;
-    if (is_commit(spec))
+    if (txn_is_commit(spec))
         end(t);
     else if (t->refused++ == 0)
         t->first_refused = spec != NULL ? commands_full_name(spec) : "unknown command";
@@ -140,7 +148,7 @@ static void start(struct transaction *t, const struct request *rq, struct step s
     bool is_answered = dispatch_step(t->conn, rq, &t->step);
     t->stepping = false;
     note_use(t);
-    if (t->conn == NULL || (is_answered && is_commit(rq->spec)))
+    if (t->conn == NULL || (is_answered && txn_is_commit(rq->spec)))
         end(t);
     else if (is_answered && !t->step_ok)
         txn_refused(t->conn, rq->spec);
@@ -263,10 +271,7 @@ static bool is_served_here(void *arg, const struct db_key *key)
         !migration_is_migrating(w, slot))
         return true;
     char error[160];
-    (void)snprintf(error, sizeof error,
-                   "TXNCONFLICT slot %u is moving, or has moved to another node. Nothing was "
-                   "committed: retry the transaction",
-                   slot);
+    (void)snprintf(error, sizeof error, NOT_HERE, slot);
     t->outcome = CONFLICTED;
     end(t);
     dispatch__reply_error(c, error);
@@ -277,7 +282,11 @@ static bool admit(struct conn *c, struct request *rq)
 {
     struct worker *w = c->worker;
     enum admission outcome = admit__request(w, c, rq);
-    if (outcome != ADMISSION_RUN && outcome != ADMISSION_WAIT) txn_refused(c, rq->spec);
+    bool is_forwarded = outcome == ADMISSION_TAKEN && c->pends_count > 0;
+    /* A forwarded commit ends the transaction here just as a refused one does. */
+    if (outcome != ADMISSION_RUN && outcome != ADMISSION_WAIT &&
+        (!is_forwarded || txn_is_commit(rq->spec)))
+        txn_refused(c, rq->spec);
     return outcome == ADMISSION_RUN && txn_of(c) != NULL;
 }
 
@@ -451,11 +460,11 @@ static enum admission txn_request(struct conn *c, struct request *rq)
     if (c->pends_count > 0) return conn_postpone(c, WAIT_ORDER);
     enum cmd_txn rule = rule_of(rq);
     note_use(t);
-    if (t->outcome == TIMED_OUT && (rule != IN_TXN_PLAIN || is_commit(rq->spec))) {
+    if (t->outcome == TIMED_OUT && (rule != IN_TXN_PLAIN || txn_is_commit(rq->spec))) {
         refuse(c, rq,
                "EXECABORT the transaction was rolled back: it was idle for longer than "
                "txn-idle-timeout. End it, and retry from TXN BEGIN");
-    } else if (is_commit(rq->spec)) {
+    } else if (txn_is_commit(rq->spec)) {
         commit(t, rq);
     } else if (rule == IN_TXN_NESTED) {
         (void)snprintf(error, sizeof error, "ERR cannot use %s while in TXN block", rq->spec->name);
@@ -492,6 +501,69 @@ static const char *txn_refuses_call(struct worker *w, const struct request *rq, 
     if (txn_of(c)->writes.len > (uint64_t)txn_settings.bytes_max) return TOO_LONG;
     txn_rights_note(&txn_of(c)->writes, c, rq);
     return declared ? NULL : "ERR inside TXN a script may use only the keys that it gets in KEYS";
+}
+
+/* ---- In a cluster */
+
+bool txn_reads_committed(const struct conn *c)
+{
+    return txn_of(c)->read_committed;
+}
+
+bool txn_is_empty(const struct conn *c)
+{
+    return txn_of(c)->draft.shards == 0;
+}
+
+void txn_send_away(struct conn *c, void (*each)(void *ctx, const struct request *rq), void *ctx)
+{
+    draft_each_message(&txn_of(c)->draft, each, ctx);
+    roll_back(txn_of(c));
+    txn_of(c)->is_away = true;
+}
+
+static bool is_of_own_group(void *worker, const struct db_key *key)
+{
+    const struct worker *w = worker;
+    return w->map->group_of[key->slot] == w->map->nodes[w->map_me].group;
+}
+
+/* Makes the commit report a conflict, unless an earlier error has doomed it. */
+static void note_not_here(struct transaction *t, uint16_t slot)
+{
+    if (t->refused > 0 || t->outcome != ABORTED) return;
+    buf_addf(&t->conflict, NOT_HERE, slot);
+    buf_add(&t->conflict, "", 1);
+    t->outcome = CONFLICTED;
+}
+
+void txn_reply_not_here(const struct conn *c, uint16_t slot, struct reply *reply)
+{
+    struct transaction *t = txn_of(c);
+    if (!txn_is_empty(c) && !is_of_own_group(c->worker, &(struct db_key){.slot = slot}) &&
+        draft_each_key(&t->draft, is_of_own_group, c->worker)) {
+        reply_error(reply, "CROSSSLOT the keys of a transaction must be on one node, and these are "
+                           "not: give them one hash tag or a tag rule");
+        return;
+    }
+    note_not_here(t, slot);
+    reply_errorf(reply, NOT_HERE, slot);
+}
+
+static bool is_unfenced(void *slot_out, const struct db_key *key)
+{
+    *(uint16_t *)slot_out = key->slot;
+    return !fence_holds_key(key->name);
+}
+
+void txn_fence(struct conn *c)
+{
+    struct transaction *t = txn_of(c);
+    uint16_t slot;
+    if (t->stepping || draft_each_key(&t->draft, is_unfenced, &slot)) return;
+    note_not_here(t, slot);
+    txn_refused(c, NULL);
+    roll_back(t);
 }
 
 /* ---- BEGIN and ABORT */
@@ -532,7 +604,7 @@ static void run_abort(struct call *call)
         reply_error(call->reply, NOT_OPEN);
         return;
     }
-    txn_reset(call_conn(call));
+    txn_abort(call_conn(call));
     reply_ok(call->reply);
 }
 
@@ -625,10 +697,10 @@ static size_t conn_bytes(const struct conn *c)
 const struct worker_part txn_part = {.state_bytes = sizeof(struct transactions),
                                      .open = open_part,
                                      .cron = cron,
-                                     .conn_closed = txn_reset,
+                                     .conn_closed = txn_abort,
                                      .conn_bytes = conn_bytes,
                                      .close = close_part,
                                      .admit[ADMIT_TXN] = txn_request,
                                      .admit_call[CALL_TXN] = txn_refuses_call,
-                                     .conn_reset = txn_reset,
+                                     .conn_reset = txn_abort,
                                      .conn_refused = txn_refused};

@@ -1,7 +1,8 @@
 /* shard/base/slot.c: the slot of a key, by Redis Cluster's rule: what stands between the first '{'
- * and the next '}' is hashed alone if it is not empty. */
+ * and the next '}' is hashed alone if it is not empty. Tag rules do the same for a beginning. */
 #include "shard/base/slot.h"
 
+#include <stdatomic.h>
 #ifdef __SSE2__
 #include <emmintrin.h>
 #endif
@@ -44,8 +45,140 @@ __attribute__((noinline)) static struct bytes hashed_part(struct bytes key)
     return close != NULL && close != tag ? bytes_view(tag, (size_t)(close - tag)) : key;
 }
 
-uint16_t slot_of_key(struct bytes key)
+/* ---- Tag rules. */
+
+#define RULE_BYTES_MAX 64u
+
+/* Other threads may still be reading the rules before the current ones. */
+static struct tag_rules recent[4];
+static const struct tag_rules *_Atomic in_force; /* NULL if there are none. */
+
+struct bytes tag_rules_next(struct bytes *text)
+{
+    const uint8_t *space = text->len > 0 ? memchr(text->data, ' ', text->len) : NULL;
+    struct bytes rule =
+        bytes_view(text->data, space != NULL ? (size_t)(space - text->data) : text->len);
+    *text = space != NULL ? bytes_view(space + 1, text->len - rule.len - 1) : BYTES_LIT("");
+    return rule;
+}
+
+bool tag_rules_has(const struct tag_rules *r, struct bytes rule)
+{
+    for (struct bytes rest = tag_rules_text(r); rest.len > 0;)
+        if (bytes_equal(tag_rules_next(&rest), rule)) return true;
+    return false;
+}
+
+static bool is_rule(struct bytes rule)
+{
+    for (size_t i = 0; i < rule.len; i++) {
+        uint8_t ch = rule.data[i];
+        if (ch <= ' ' || ch == 127 || ch == '{' || ch == '}') return false;
+        if (ch == '*' && (i == 0 || i + 1 == rule.len || rule.data[i + 1] == '*')) return false;
+    }
+    return rule.len > 0 && rule.len <= RULE_BYTES_MAX;
+}
+
+static bool append(struct tag_rules *r, struct bytes rule)
+{
+    if (rule.len + r->len + (r->len > 0) > sizeof r->text) return false;
+    if (r->len > 0) r->text[r->len++] = ' ';
+    memcpy(r->text + r->len, rule.data, rule.len);
+    r->len = (uint16_t)(r->len + rule.len);
+    return true;
+}
+
+bool tag_rules_change(struct tag_rules *r, struct bytes rule, bool adds)
+{
+    if (!is_rule(rule)) return false;
+    if (adds) return tag_rules_has(r, rule) || append(r, rule);
+    struct tag_rules kept = {0};
+    for (struct bytes rest = tag_rules_text(r); rest.len > 0;) {
+        struct bytes other = tag_rules_next(&rest);
+        if (!bytes_equal(other, rule)) (void)append(&kept, other);
+    }
+    *r = kept;
+    return true;
+}
+
+bool tag_rules_parse(struct bytes text, struct tag_rules *out)
+{
+    out->len = 0;
+    while (text.len > 0) {
+        struct bytes rule = tag_rules_next(&text);
+        if (rule.len > 0 && !tag_rules_change(out, rule, true)) return false;
+    }
+    return true;
+}
+
+/* Returns the length of the key's beginning that the rule matches, or 0. */
+static size_t match(struct bytes rule, struct bytes key)
+{
+    size_t at = 0;
+    for (size_t i = 0; i < rule.len; i++, at++) {
+        if (at == key.len) return 0;
+        if (rule.data[i] != '*') {
+            if (rule.data[i] != key.data[at]) return 0;
+            continue;
+        }
+        const uint8_t *end = memchr(key.data + at, rule.data[++i], key.len - at);
+        if (end == NULL) return 0;
+        at = (size_t)(end - key.data);
+    }
+    return at;
+}
+
+/* Returns the length of the tag that the rules give a key without one of its own, or 0. */
+static size_t ruled_length(const struct tag_rules *r, struct bytes key)
+{
+    size_t len = 0;
+    for (struct bytes rest = tag_rules_text(r); rest.len > 0 && len == 0;)
+        len = match(tag_rules_next(&rest), key);
+    return len > 0 && !slot_has_tag(key) ? len : 0;
+}
+
+const struct tag_rules *slot_rules(void)
+{
+    static const struct tag_rules none;
+    const struct tag_rules *r = atomic_load_explicit(&in_force, memory_order_acquire);
+    return r != NULL ? r : &none;
+}
+
+void slot_set_rules(const struct tag_rules *r)
+{
+    static uint32_t changes;
+    if (tag_rules_equal(r, slot_rules())) return;
+    struct tag_rules *copy = &recent[changes++ % COUNT_OF(recent)];
+    *copy = *r;
+    atomic_store_explicit(&in_force, r->len > 0 ? copy : NULL, memory_order_release);
+}
+
+bool slot_is_ruled(struct bytes key)
+{
+    return ruled_length(slot_rules(), key) > 0;
+}
+
+/* ---- Slots. */
+
+static inline uint16_t plain_slot(struct bytes key)
 {
     if (unlikely(may_have_tag(key))) key = hashed_part(key);
     return crc16(key.data, key.len) & (SLOT_COUNT - 1);
+}
+
+__attribute__((noinline)) uint16_t slot_by_rules(const struct tag_rules *r, struct bytes key)
+{
+    size_t len = ruled_length(r, key);
+    return len > 0 ? crc16(key.data, len) & (SLOT_COUNT - 1) : plain_slot(key);
+}
+
+uint16_t slot_of_key(struct bytes key)
+{
+    const struct tag_rules *r = atomic_load_explicit(&in_force, memory_order_acquire);
+    return unlikely(r != NULL) ? slot_by_rules(r, key) : plain_slot(key);
+}
+
+bool slot_has_tag(struct bytes prefix)
+{
+    return prefix.len > 0 && hashed_part(prefix).len < prefix.len;
 }

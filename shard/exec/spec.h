@@ -191,6 +191,8 @@ enum cmd_proxy {
     VIA_CATALOG, VIA_CATALOG_SUM,
     /* Each of these has its own handling in node/proxy/route.c. */
     VIA_SCAN, VIA_WATCH, VIA_UNWATCH, VIA_EXEC, VIA_DISCARD, VIA_RESET, VIA_WAIT, VIA_TRACKING,
+    /* The answer is of all data, and cannot be merged. It is refused among several groups. */
+    VIA_ONE_GROUP,
     VIA_KINDS
 };
 enum cmd_script { /* Whether a script may call the command. CMD_NOSCRIPT refuses it regardless. */

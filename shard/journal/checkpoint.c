@@ -39,6 +39,7 @@ enum rc journal_checkpoint_begin(struct journal_set *set, struct journal_checkpo
     struct journal__manifest *m = &cp->kept;
     memcpy(m->cluster_id, set->manifest.cluster_id, sizeof m->cluster_id);
     memcpy(m->node_id, set->manifest.node_id, sizeof m->node_id);
+    m->tags = *slot_rules();
     bool there = journal__manifest_add(m, ++set->newest, now->logs) != NULL &&
                  journal__manifest_add(m, now->number, now->logs) != NULL;
     if (!there) {
@@ -156,7 +157,7 @@ enum rc journal_switch_off(struct journal *j)
 
 enum rc journal_set_drop(struct journal_set *set, struct io *io, struct buf *why)
 {
-    struct journal__manifest empty = {0};
+    struct journal__manifest empty = {.tags = *slot_rules()};
     bool swapped;
     memcpy(empty.cluster_id, set->manifest.cluster_id, sizeof empty.cluster_id);
     memcpy(empty.node_id, set->manifest.node_id, sizeof empty.node_id);
@@ -248,6 +249,7 @@ static void take_over(struct journal_checkpoint *cp)
     m->generations[0] = *cp->keys;
     m->generations[1] = open;
     m->count = 2;
+    m->tags = cp->kept.tags;
     *cp->keys = (struct journal__generation){.number = 0};
     journal__unlock(set);
 }
@@ -294,6 +296,14 @@ enum rc journal_checkpoint_commit(struct journal_checkpoint *cp, struct io *io,
     }
     free_all(cp);
     return rc;
+}
+
+struct tag_rules journal_tag_rules(struct journal_set *set)
+{
+    journal__lock(set);
+    struct tag_rules tags = set->manifest.tags;
+    journal__unlock(set);
+    return tags;
 }
 
 bool journal_has_checkpoint(const struct journal_set *set)

@@ -10,6 +10,7 @@
 #ifndef MOON_JOURNAL_CHECKPOINT_H
 #define MOON_JOURNAL_CHECKPOINT_H
 
+#include "shard/base/slot.h"
 #include "shard/journal/journal.h"
 
 struct journal_checkpoint;
@@ -87,5 +88,7 @@ uint64_t journal_checkpoint_bytes(const struct journal_set *set);
 /* Returns true if the WAL begins with a checkpoint, even one without keys. Call it between
  * journal_set_open() and journal_set_start(). */
 bool journal_has_checkpoint(const struct journal_set *set);
+/* Returns the tag rules under which the WAL was written. A checkpoint takes those in force at its start. */
+struct tag_rules journal_tag_rules(struct journal_set *set);
 
 #endif

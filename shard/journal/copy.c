@@ -178,6 +178,7 @@ static enum rc read_manifests(struct copying *k)
     if (rc == RC_NOTFOUND) buf_addf(k->why, "%s is not a backup", k->c->base);
     bool other = rc == RC_OK && memcmp(base.node_id, k->m.node_id, sizeof base.node_id) != 0;
     if (other) buf_addf(k->why, "%s is a backup of another node", k->c->base);
+    if (rc == RC_OK && !tag_rules_equal(&base.tags, &k->m.tags)) rc = RC_INVALID;
     if (rc == RC_OK) rc = other ? RC_INVALID : journal__manifest_extend(&base, &past);
     if (rc == RC_INVALID && !other)
         buf_addf(k->why, "%s has not kept its WAL since that backup: use a later backup",

@@ -9,6 +9,7 @@
 
 #include "shard/base/buf.h"
 #include "shard/base/limits.h"
+#include "shard/base/slot.h"
 #include "shard/journal/cut.h"
 #include "shard/journal/journal.h"
 #include "shard/journal/record.h"
@@ -54,6 +55,7 @@ struct journal__generation {
 };
 struct journal__manifest {
     uint8_t cluster_id[16], node_id[20];
+    struct tag_rules tags; /* The rules by which the records' keys have their slots. */
     struct journal__generation *generations; /* In replay order. */
     uint32_t count, cap;
 };

@@ -17,7 +17,8 @@
  *   crc 0a1b2c3d
  *
  * Format 2 adds a checkpoint as the first generation: `generation 7 epoch 0 logs 2 checkpoint`.
- * Format 3 adds the word `encrypted` to the lines of generations whose frames are encrypted. */
+ * Format 3 adds the word `encrypted` to the lines of generations whose frames are encrypted.
+ * Format 4 adds a line of tag rules after that of the node: `tags bull:*: rq:`. */
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -100,6 +101,7 @@ static void add_hex(struct buf *out, const char *word, const uint8_t *id, size_t
 /* Returns the lowest format version that can express this manifest. */
 static uint32_t format_of(const struct journal__manifest *m)
 {
+    if (m->tags.len > 0) return JOURNAL_FORMAT_TAGS;
     for (uint32_t i = 0; i < m->count; i++)
         if (m->generations[i].encrypted) return JOURNAL_FORMAT_ENCRYPTED;
     return m->count > 0 && m->generations[0].checkpoint ? JOURNAL_FORMAT_CHECKPOINT
@@ -112,6 +114,7 @@ void journal__manifest_format(const struct journal__manifest *m, struct buf *out
     buf_addf(out, "moon-log %u\n", format_of(m));
     add_hex(out, "cluster", m->cluster_id, sizeof m->cluster_id);
     add_hex(out, "node", m->node_id, sizeof m->node_id);
+    if (m->tags.len > 0) buf_addf(out, "tags %.*s\n", (int)m->tags.len, m->tags.text);
     for (uint32_t i = 0; i < m->count; i++) {
         const struct journal__generation *g = &m->generations[i];
         assert(g->ended == (i + 1 < m->count)); /* The last generation is open, and no other one. */
@@ -211,7 +214,7 @@ static enum rc take_generation(struct bytes *in, uint64_t format, struct journal
               take_text(in, " epoch ") && take_u64(in, UINT64_MAX, &epoch) &&
               take_text(in, " logs ") && take_u64(in, SHARDS_MAX, &logs);
     bool checkpoint = m->count == 0 && format != JOURNAL_FORMAT && take_text(in, " checkpoint");
-    bool encrypted = format == JOURNAL_FORMAT_ENCRYPTED && take_text(in, " encrypted");
+    bool encrypted = format >= JOURNAL_FORMAT_ENCRYPTED && take_text(in, " encrypted");
     if (format == JOURNAL_FORMAT_CHECKPOINT && m->count == 0) ok = ok && checkpoint;
     ok = ok && take_text(in, "\n");
     if (!ok || number == 0 || logs == 0 || !follows(m, number)) return RC_CORRUPT;
@@ -223,6 +226,15 @@ static enum rc take_generation(struct bytes *in, uint64_t format, struct journal
     for (uint32_t l = 0; l < logs; l++)
         if (!take_log(in, l, g)) return RC_CORRUPT;
     return RC_OK;
+}
+
+static bool take_tags(struct bytes *in, struct tag_rules *out)
+{
+    const uint8_t *end = take_text(in, "tags ") ? memchr(in->data, '\n', in->len) : NULL;
+    if (end == NULL) return false;
+    struct bytes line = bytes_view(in->data, (size_t)(end - in->data));
+    *in = bytes_view(end + 1, in->len - line.len - 1);
+    return tag_rules_parse(line, out) && line.len > 0 && out->len == line.len;
 }
 
 /* Verifies the last line: "crc ", 8 hex digits and a newline, giving the checksum of all
@@ -242,11 +254,11 @@ enum rc journal__manifest_parse(struct bytes text, struct journal__manifest *m)
     uint64_t format = 0;
     if (!crc_matches(text)) return RC_CORRUPT;
     if (!take_text(&text, "moon-log ") || !take_u64(&text, UINT32_MAX, &format)) return RC_CORRUPT;
-    if (format == 0 || format > JOURNAL_FORMAT_ENCRYPTED) return RC_UNSUPPORTED;
+    if (format == 0 || format > JOURNAL_FORMAT_TAGS) return RC_UNSUPPORTED;
     bool ok = take_text(&text, "\ncluster ") &&
               take_hex(&text, m->cluster_id, sizeof m->cluster_id) && take_text(&text, "\nnode ") &&
               take_hex(&text, m->node_id, sizeof m->node_id) && take_text(&text, "\n");
-    if (!ok) return RC_CORRUPT;
+    if (!ok || (format == JOURNAL_FORMAT_TAGS && !take_tags(&text, &m->tags))) return RC_CORRUPT;
     while (!take_text(&text, "crc ")) {
         enum rc rc = take_generation(&text, format, m);
         if (rc != RC_OK) return rc;

@@ -15,6 +15,7 @@
 #define JOURNAL_FORMAT 1u
 #define JOURNAL_FORMAT_CHECKPOINT 2u /* Format of a manifest that lists a checkpoint. */
 #define JOURNAL_FORMAT_ENCRYPTED 3u  /* Format of a manifest with encrypted generations. */
+#define JOURNAL_FORMAT_TAGS 4u       /* Format of a manifest with tag rules. */
 #define FRAME_BODY_MAX (FRAME_BYTES_MAX - FRAME_HEAD_BYTES)
 /* The leading bytes of the frame header, through the epoch, that encryption authenticates along
  * with the body. */

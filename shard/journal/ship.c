@@ -85,6 +85,7 @@ void journal_outline(struct journal_set *set, struct buf *manifest_out, struct b
         journal__manifest_drop(&past, 0);
     memcpy(past.cluster_id, set->manifest.cluster_id, sizeof past.cluster_id);
     memcpy(past.node_id, set->manifest.node_id, sizeof past.node_id);
+    past.tags = set->manifest.tags;
     journal__manifest_format(joins ? &past : &set->manifest, history_out);
     journal__unlock(set);
     journal__manifest_free(&past);
@@ -162,7 +163,8 @@ bool journal_extend(struct buf *manifest, struct bytes history)
     struct journal__manifest ours = {.count = 0}, theirs = {.count = 0};
     bool ok = journal__manifest_parse(buf_bytes(manifest), &ours) == RC_OK &&
               journal__manifest_parse(history, &theirs) == RC_OK &&
-              memcmp(ours.node_id, theirs.node_id, sizeof ours.node_id) == 0;
+              memcmp(ours.node_id, theirs.node_id, sizeof ours.node_id) == 0 &&
+              tag_rules_equal(&ours.tags, &theirs.tags);
     uint32_t known = ours.count;
     ok = ok && journal__manifest_extend(&ours, &theirs) == RC_OK &&
          !ours.generations[ours.count - 1].ended;

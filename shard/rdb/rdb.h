@@ -111,6 +111,7 @@ struct rdb_use { /* -1: not said */
     int64_t idle_s;
     int32_t frequency;
 };
+#define RDB_TAG_RULES "moon-tag-rules" /* those of the node that has written it, if it had any */
 #define RDB_OURS "moon-dump" /* stands in the heads of those written here, and in no other */
 /* Something about the file; readers pass over names that they do not know. */
 void rdb_save_about(struct buf *out, const char *name, struct bytes value);

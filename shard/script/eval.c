@@ -442,6 +442,31 @@ static void cmd_evalsha_ro(struct exec *x)
     eval(x, true, true);
 }
 
+/* ---- Scripts that run on another node */
+
+bool script_is_by_hash(const struct cmd_spec *spec)
+{
+    return spec->run == cmd_evalsha || spec->run == cmd_evalsha_ro;
+}
+
+void script_learn(struct shard *shard, struct bytes text, struct bytes scope)
+{
+    struct script *s = script__state(shard);
+    if (s != NULL)
+        (void)script__function_of_text(s, text, holder_of(scope, false),
+                                       &(struct reply){.muted = true});
+}
+
+bool script_text_of(struct bytes sha, struct buf *out)
+{
+    char lower[SHA1_TEXT];
+    struct source *source = script__sha_of(sha, lower) ? script__cache_find(lower) : NULL;
+    if (source == NULL) return false;
+    buf_add(out, source->text, source->len);
+    script__source_drop(source);
+    return true;
+}
+
 /* ---- SCRIPT */
 
 static void cmd_load(struct exec *x)

@@ -64,6 +64,11 @@ void script_close(struct shard *s);
 bool script_says_no_writes(const struct request *rq);
 bool script_says_writes(const struct request *rq); /* it has flags, and not that one */
 void script_forget_libraries(void); /* likewise, as FUNCTION FLUSH; no shard runs a script */
+/* Makes the script of an EVAL known by its hash without running it. A text that does not compile is ignored. */
+void script_learn(struct shard *s, struct bytes text, struct bytes scope);
+/* Appends the text of the script with that hash. Returns false if the node does not know it. Any thread. */
+bool script_text_of(struct bytes sha, struct buf *out);
+bool script_is_by_hash(const struct cmd_spec *spec); /* True for EVALSHA and EVALSHA_RO. */
 /* Forgets the node's scripts, as SCRIPT FLUSH. Any thread. */
 void script_flush(void);
 

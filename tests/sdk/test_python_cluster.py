@@ -106,7 +106,7 @@ def test_a_transaction_typed_by_hand_is_not_torn_apart(plain, cluster, begin, ab
     plain.get("a")
     plain.execute_command(*begin)
     plain.execute_command("SET", "b", 1)
-    pytest.raises(redis.exceptions.MovedError, plain.set, "a", 1)
+    pytest.raises(redis.exceptions.MovedError if begin == ["MULTI"] else redis.exceptions.ClusterCrossSlotError, plain.set, "a", 1)
     plain.execute_command(*abort)
     assert [node.call("DBSIZE") for node in cluster.primaries] == [0, 0, 0]
 

@@ -118,7 +118,7 @@ def test_what_cannot_be_right_is_refused(nodes):
                             ([("MULTI",), ("INCR", NEAR), ("INCR", FAR), ("EXEC",)], b"CROSSSLOT"),
                             ([("MULTI",), ("INCR", FAR), ("CLIENT", "ID"), ("EXEC",)], b"another node"),
                             ([("MULTI",), ("FLUSHALL",), ("EXEC",)], b"EXECABORT"),
-                            ([("CLIENT", "TRACKING", "ON")], b"other nodes"), ([("@RESUME",)], b"unknown command"),
+                            ([("@RESUME",)], b"unknown command"),
                             ([("CLIENT", "DURABILITY", "sync-fsync"), ("INCR", FAR)], b"NOREPLICAS")]:
         assert error in client.pipeline_raw([("DEL", FAR), *commands])[-1]
         assert nodes[0].call("DBSIZE") == 0
@@ -157,9 +157,11 @@ def test_a_blocked_client_is_served_unless_it_has_left(nodes, owner):
 def test_a_watch_whose_connection_is_lost_counts_as_changed(nodes):
     client = connect(nodes[0])
     client.call("WATCH", FAR)
-    for line in nodes[2].text("CLIENT", "LIST").splitlines():
+    own = connect(nodes[2])
+    own.call("CLIENT", "CAPA", "node")
+    for line in own.call("CLIENT", "LIST").decode().splitlines():
         if " cmd=watch " in line:  # later tests use the others
-            nodes[2].call("CLIENT", "KILL", "ID", line.split()[0].removeprefix("id="))
+            own.call("CLIENT", "KILL", "ID", line.split()[0].removeprefix("id="))
     soon(lambda: client.call_raw("GET", FAR) == b"$-1\r\n")
     assert client.pipeline([("MULTI",), ("INCR", FAR), ("EXEC",)])[-1] is None
 

@@ -10,6 +10,7 @@ import pytest
 
 from moonlib.certs import Certificates
 from moonlib.cluster import soon, start_cluster
+from moonlib.group_replication import reader
 from moonlib.resp import Client, encode
 from moonlib.server import ROOT, free_port
 from moonlib.setups import FULL
@@ -152,10 +153,14 @@ def test_three_nodes_grow_to_five_and_back_although_moonctl_is_killed():
                 until(lambda: work() or process.poll() is not None, pause=0 if FULL else 0.1)
             assert process.returncode == 0
 
+        def own_keys(node):
+            with reader(node) as own:
+                return sum(map(int, re.findall(rb"db0:keys=(\d+)", own.call("INFO", "keyspace"))))
+
         def shares():
             """Once each key is on one node."""
             cluster.settle()
-            soon(lambda: sum(int(n) for node in cluster.started for n in re.findall(r"db0:keys=(\d+)", node.text("INFO", "keyspace"))) == len(keys))
+            soon(lambda: sum(map(own_keys, cluster.started)) == len(keys))
             ranges = front.call("CLUSTER", "SLOTS")
             return sorted(sum(r[1] - r[0] + 1 for r in ranges if r[2][1] == node.port) for node in cluster.nodes)
 

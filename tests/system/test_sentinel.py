@@ -4,6 +4,8 @@ import redis
 
 from moonlib.cluster import soon, start_cluster
 from moonlib.groups import groups_of, hand_over, in_sync, serving
+from moonlib.resp import Client
+from moonlib.server import free_port
 
 
 def retried(call):
@@ -89,3 +91,19 @@ def test_a_reset_and_an_epoch_in_one_transaction():
         for node in cluster.nodes * 2:
             assert node.connection.pipeline([("MULTI",), ("CLUSTER", "RESET", "HARD"), ("CLUSTER", "SET-CONFIG-EPOCH", 7), ("EXEC",)])[-1] == [b"OK"] * 2
             assert (node.info()["known_nodes"], node.info()["my_epoch"]) == ("1", "7")
+
+
+def test_a_port_that_calls_itself_a_sentinel():
+    with start_cluster(primaries=1, args=["--cluster-mode", "proxy"]) as cluster:
+        ports = [free_port(), free_port()]
+        first, *others = in_sync([cluster.nodes[0], *(cluster.add(cluster.nodes[0], args=["--cluster-sentinel-port", port]) for port in ports)])
+        with Client(ports[0]) as sentinel:
+            info, hello, role = sentinel.pipeline([("INFO",), ("HELLO",), ("ROLE",)])
+            assert b"redis_mode:sentinel" in info and b"address=127.0.0.1:%d" % first.port in info
+            assert b"sentinel" in hello and role == [b"sentinel", [b"mymaster"]] and b"has no data" in sentinel.call_raw("GET", "a")
+            soon(lambda: [int(other[5]) for other in sentinel.call("SENTINEL", "SENTINELS", "mymaster")] == ports[1:])
+        writer, subscriber, proxied = first.client(), first.client(), first.client()
+        subscriber.call("SUBSCRIBE", "news")
+        proxied.call("CLIENT", "CAPA", "proxy")
+        hand_over(others[0])
+        assert writer.read_all() == subscriber.read_all() == b"" and proxied.call("INCR", "n") == 1

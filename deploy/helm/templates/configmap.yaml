@@ -42,5 +42,8 @@ data:
   shape.conf: |
     cluster-initial-nodes {{ include "moon.pods" . }}
     cluster-initial-replicas {{ .Values.cluster.replicas }}
+    {{- with .Values.cluster.tagRules }}
+    cluster-initial-tag-rules {{ join " " . | quote }}
+    {{- end }}
     cluster-shape {{ include "moon.shape" . }}
   {{- end }}

@@ -156,7 +156,7 @@ static void join_graphs(struct call *c, void *arg, const struct bytes *parts, ui
         return;
     }
     if (ok)
-        reply_errorf(c->reply, "ERR graph not found on this node: GRAPH.LIST names its graphs%s",
+        reply_errorf(c->reply, "ERR graph not found: GRAPH.LIST names the graphs%s",
                      n->expands ? "" : "; to follow keys in a TAG field, write LINKS field");
     end(c, n, false);
 }

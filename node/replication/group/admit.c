@@ -129,7 +129,7 @@ static bool redirect(struct conn *c, const struct request *rq, uint16_t slot)
     if (cluster_proxy.takes_request(c, rq)) return false;
     if ((c->flags & CONN_MULTI) && (rq->spec->traits & TRAIT_RUNS_MULTI)) multi_reset(c);
     struct reply reply = conn__reply_begin(c, &start);
-    route_reply(ROUTE_MOVED, c->worker->map, slot, cluster_client_of(c), &reply);
+    cluster_reply_route(c, ROUTE_MOVED, slot, &reply);
     shard_count_error(&c->worker->shard, reply.out->data + start, reply.out->len - start);
     stat_bump(&c->worker->shard.cmd_stats[rq->spec->id].rejected, 1);
     conn_reply_end(c, &reply, start);
@@ -153,6 +153,11 @@ bool flow_is_current(uint64_t now_ms)
     return is_fresh(UINT64_C(3) * FLOW_TICK_MS, now_ms) ||
            (flows.orders.mode != TOPO_ASYNC &&
             is_fresh(cluster_group_settings_copy().lease_ms * 3 / 4, now_ms));
+}
+
+bool flow_has_all_until(uint64_t mono_ms)
+{
+    return is_fresh(0, mono_ms);
 }
 
 static bool replica_admits(struct conn *c, const struct request *rq, const struct access *a)

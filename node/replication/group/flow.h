@@ -59,6 +59,8 @@ size_t flow_commit_wait(struct conn *c, size_t ready);
 /* Returns how many repairs and full syncs this replica has begun, and in *copying_out whether
  * one is in progress. */
 uint64_t flow_copies(bool *copying_out);
+/* Returns true if this replica has applied all that its primary had written by that time. */
+bool flow_has_all_until(uint64_t mono_ms);
 
 /* Returns true if this node's data is its group's at this moment: it holds the primary's lease, or has everything that its primary
  * had written a moment ago. Call it on worker 0. */

@@ -54,6 +54,7 @@ enum admission dispatch_refuse(struct conn *c, const struct request *rq, const c
 void conn_reply_end(struct conn *c, const struct reply *r, size_t start) { r->out->len = start; }
 struct cluster_client cluster_client_of(const struct conn *c) { return (struct cluster_client){0}; }
 struct cluster_proxy cluster_proxy;
+void cluster_reply_route(const struct conn *c, enum route r, uint16_t slot, struct reply *reply) { route_reply(r, c->worker->map, slot, cluster_client_of(c), reply); }
 
 /* Statistics, INFO, ROLE and WAIT. */
 void cluster_set_offset(uint64_t offset) {}

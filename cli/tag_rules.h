@@ -1,0 +1,17 @@
+/* cli/tag_rules.h: a cluster's tag rules, which decide the slots of its keys. slot_of_key() follows those of the cluster that moonctl
+ * writes to, and source_slot() those of the one that it reads from. Any thread. */
+#ifndef MOON_CLI_TAG_RULES_H
+#define MOON_CLI_TAG_RULES_H
+
+#include "cli/members.h"
+#include "shard/base/slot.h"
+
+struct tag_rules tag_rules_of(struct peer *node); /* none, if the server knows of no such thing */
+void tag_rules_use_for_target(struct peer *node);
+void tag_rules_use_for_source(const struct tag_rules *rules);
+uint16_t source_slot(struct bytes key);
+/* Gives a cluster those rules, as far as its keys allow, so that keys which were together stay so. */
+void tag_rules_bring(struct peer *target, const struct tag_rules *rules);
+void tag_rules_examine(struct members *members); /* for `doctor` */
+
+#endif

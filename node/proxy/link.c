@@ -1,0 +1,392 @@
+/* node/proxy/link.c: the links of a worker to other nodes. One link carries the channels of all the
+ * worker's clients to one node, and what an event-loop iteration adds to it leaves in one write.
+ * A channel is a stream of bytes in both directions, between an upstream (upstream.c) and a peer
+ * (carried.c). A node reaches itself through two links without a socket.
+ *
+ * A frame is a struct frame_head and that many bytes. The dialling side numbers the channels. The
+ * other side ends each with exactly one CLOSE or REFUSE, after which the number is free again.
+ *
+ * Below ONE_ADDRESS_LEVEL every upstream has a plain link of its own, without frames. */
+#include "node/proxy/link.h"
+
+#include "shard/rt/sock.h"
+
+#define DATA_BYTES_MAX (16u << 20)
+#define CHANNELS_MAX (1u << 24)
+#define KEEP_BYTES (64u << 10)
+#define NO_FRAME SIZE_MAX
+
+struct frame_head {
+    uint32_t channel;
+    uint32_t type_and_length; /* An enum frame_type << 28, and the length. */
+};
+
+static struct proxy_worker *work_of(const struct proxy_link *l)
+{
+    return part_state(l->worker, proxy);
+}
+
+static struct buf *input_of(struct proxy_link *l)
+{
+    return l->socket != NULL ? &l->socket->in : &l->in;
+}
+
+static struct buf *output_of(struct proxy_link *l)
+{
+    return l->socket != NULL ? &l->socket->out : &l->out;
+}
+
+static void enlist(struct proxy_link *l)
+{
+    if (l->is_busy) return;
+    l->is_busy = true;
+    l->next_busy = work_of(l)->busy_links;
+    work_of(l)->busy_links = l;
+}
+
+void link__wake(struct proxy_link *l)
+{
+    assert_slow(worker_is_held(l->worker));
+    l->has_news = true;
+    enlist(l);
+    work_of(l)->links_are_due = true;
+}
+
+static void on_socket(void *link)
+{
+    link__wake(link);
+}
+
+/* ---- Opening links. */
+
+static struct proxy_link *link_new(struct worker *w, struct topo_id id, enum link_kind kind)
+{
+    struct proxy_worker *pw = part_state(w, proxy);
+    struct proxy_link *l = mem_alloc(MEM_CONN, sizeof *l);
+    *l = (struct proxy_link){.io.ops = &carried__ops,
+                             .next = pw->links,
+                             .worker = w,
+                             .node = id,
+                             .kind = kind,
+                             .in.tag = MEM_CONN,
+                             .out.tag = MEM_CONN,
+                             .ends.tag = MEM_CONN,
+                             .free_channels.tag = MEM_CONN,
+                             .last_frame = NO_FRAME};
+    return pw->links = l;
+}
+
+void link__connected(struct proxy_link *l, const struct bus_bulk *bulk)
+{
+    assert(l->socket == NULL && l->twin == NULL);
+    link__wake(l);
+    if (bulk->fd >= 0) {
+        sock_set_nodelay(bulk->fd);
+        sock_set_keepalive(bulk->fd, config.tcp_keepalive_s);
+        sock_peer_name(bulk->fd, l->address, sizeof l->address);
+        l->socket = flow_link_open(&l->worker->shard.reactor, bulk);
+    }
+    l->is_lost = l->socket == NULL;
+    if (l->is_lost) return;
+    l->was_up = true;
+    l->socket->notify = on_socket;
+    l->socket->owner = l;
+    buf_add_bytes(&l->socket->out, buf_bytes(&l->out));
+    buf_free(&l->out);
+    l->last_frame = NO_FRAME;
+}
+
+void link__accept(struct worker *w, const struct bus_bulk *bulk)
+{
+    atomic_fetch_add_explicit(&node.clients, 1, memory_order_relaxed);
+    link__connected(link_new(w, bulk->node.id, LINK_ACCEPTED), bulk);
+}
+
+static struct proxy_link *link_to(struct worker *w, struct topo_id id)
+{
+    const struct proxy_worker *pw = part_state(w, proxy);
+    bool is_self = topo_id_equal(id, w->map->nodes[w->map_me].info.id);
+    bool is_shared = is_self || w->map->level >= ONE_ADDRESS_LEVEL;
+    for (struct proxy_link *l = pw->links; is_shared && l != NULL; l = l->next)
+        if (l->kind == LINK_SHARED && !l->is_lost && topo_id_equal(l->node, id)) return l;
+    struct proxy_link *l = link_new(w, id, is_shared ? LINK_SHARED : LINK_PLAIN);
+    if (is_self) {
+        l->twin = link_new(w, id, LINK_ACCEPTED);
+        l->twin->twin = l;
+        l->was_up = true;
+    } else {
+        dial__start(l);
+    }
+    return l;
+}
+
+/* ---- Writing frames. */
+
+static void put_head(struct proxy_link *l, uint32_t channel, enum frame_type type, size_t len)
+{
+    struct frame_head head = {channel, (uint32_t)type << 28 | (uint32_t)len};
+    l->last_frame = type == FRAME_DATA ? output_of(l)->len : NO_FRAME;
+    buf_add(output_of(l), &head, sizeof head);
+}
+
+static void want_flush(struct proxy_link *l)
+{
+    enlist(l);
+    work_of(l)->links_are_due = true;
+}
+
+void link__signal(struct proxy_link *l, uint32_t channel, enum frame_type type)
+{
+    if (l->is_lost || l->kind == LINK_PLAIN) return;
+    put_head(l, channel, type, 0);
+    want_flush(l);
+}
+
+/* Returns false if the last frame cannot take so many more bytes of that channel. */
+static bool extend_frame(struct proxy_link *l, uint32_t channel, size_t len)
+{
+    struct frame_head head;
+    if (l->last_frame == NO_FRAME) return false;
+    memcpy(&head, output_of(l)->data + l->last_frame, sizeof head);
+    if (head.channel != channel || head.type_and_length + len > DATA_BYTES_MAX) return false;
+    head.type_and_length += (uint32_t)len;
+    memcpy(output_of(l)->data + l->last_frame, &head, sizeof head);
+    return true;
+}
+
+void link__write(struct proxy_link *l, uint32_t channel, struct bytes data)
+{
+    if (l->is_lost) return;
+    want_flush(l);
+    for (size_t at = 0, len; at < data.len; at += len) {
+        len = data.len - at < DATA_BYTES_MAX ? data.len - at : DATA_BYTES_MAX;
+        if (l->kind != LINK_PLAIN && !extend_frame(l, channel, len))
+            put_head(l, channel, FRAME_DATA, len);
+        buf_add(output_of(l), data.data + at, len);
+    }
+}
+
+size_t link__unsent_bytes(const struct proxy_link *l)
+{
+    return l->socket != NULL ? l->socket->out.len + l->socket->wire.len : l->out.len;
+}
+
+/* ---- Channels. */
+
+static uint32_t channels_count(const struct proxy_link *l)
+{
+    return (uint32_t)(l->ends.len / sizeof(void *));
+}
+
+void **link__end(struct proxy_link *l, uint32_t channel)
+{
+    return (void **)(void *)l->ends.data + channel;
+}
+
+static void add_channel(struct proxy_link *l)
+{
+    buf_add(&l->ends, &(void *){NULL}, sizeof(void *));
+}
+
+void link__attach(struct upstream *u)
+{
+    struct proxy_link *l = u->link = link_to(u->client->worker, u->node);
+    u->channel = channels_count(l);
+    if (l->free_channels.len > 0) {
+        l->free_channels.len -= sizeof u->channel;
+        memcpy(&u->channel, l->free_channels.data + l->free_channels.len, sizeof u->channel);
+    } else {
+        add_channel(l);
+    }
+    *link__end(l, u->channel) = u;
+    link__signal(l, u->channel, FRAME_OPEN);
+}
+
+void link__detach(struct upstream *u)
+{
+    struct proxy_link *l = u->link;
+    if (l == NULL) return;
+    *link__end(l, u->channel) = NULL;
+    link__signal(l, u->channel, FRAME_CLOSE);
+    if (l->kind != LINK_PLAIN) return;
+    l->is_lost = true;
+    link__wake(l);
+}
+
+/* ---- Reading frames. */
+
+static void take_data(struct proxy_link *l, struct bytes data)
+{
+    void *end = *link__end(l, l->channel);
+    if (end != NULL && l->kind == LINK_ACCEPTED)
+        carried__hear(end, data);
+    else if (end != NULL)
+        upstream__hear(end, data);
+}
+
+/* Returns false if the other end has no business to send this frame. */
+static bool take_head(struct proxy_link *l, struct frame_head head)
+{
+    enum frame_type type = head.type_and_length >> 28;
+    bool opens = l->kind == LINK_ACCEPTED && type == FRAME_OPEN;
+    if (opens && head.channel == channels_count(l) && head.channel < CHANNELS_MAX) add_channel(l);
+    if (head.channel >= channels_count(l)) return false;
+    void **end = link__end(l, head.channel);
+    l->channel = head.channel;
+    l->frame_left = type == FRAME_DATA ? head.type_and_length : 0;
+    if (type == FRAME_DATA) return true;
+    if (l->kind == LINK_ACCEPTED) return carried__take_signal(l, head.channel, type);
+    if (type != FRAME_CLOSE && type != FRAME_REFUSE) return false;
+    if (*end != NULL) upstream__lose(*end, type == FRAME_CLOSE);
+    *end = NULL;
+    buf_add(&l->free_channels, &head.channel, sizeof head.channel);
+    return true;
+}
+
+/* A peer parses its input in place, so that stays in the buffer until the iteration ends. */
+static void read_frames(struct proxy_link *l)
+{
+    const struct buf *in = input_of(l);
+    struct frame_head head;
+    while (l->taken < in->len && !l->is_lost) {
+        size_t len = in->len - l->taken;
+        const uint8_t *at = in->data + l->taken;
+        if (l->kind == LINK_PLAIN) l->frame_left = len;
+        if (l->frame_left > 0) {
+            if (len > l->frame_left) len = l->frame_left;
+            l->taken += len;
+            l->frame_left -= len;
+            take_data(l, bytes_view(at, len));
+        } else if (len >= sizeof head) {
+            memcpy(&head, at, sizeof head);
+            l->taken += sizeof head;
+            l->is_lost = !take_head(l, head);
+        } else {
+            return;
+        }
+    }
+}
+
+/* ---- Closing links. */
+
+static void end_channels(struct proxy_link *l)
+{
+    for (uint32_t i = 0; i < channels_count(l); i++) {
+        void *end = *link__end(l, i);
+        *link__end(l, i) = NULL;
+        if (end != NULL && l->kind == LINK_ACCEPTED)
+            conn_close_now(end);
+        else if (end != NULL)
+            upstream__lose(end, l->was_up);
+    }
+}
+
+static void link_free(struct proxy_link *l)
+{
+    struct proxy_link **at = &work_of(l)->links;
+    while (*at != l)
+        at = &(*at)->next;
+    *at = l->next;
+    if (l->kind == LINK_ACCEPTED && l->twin == NULL)
+        atomic_fetch_sub_explicit(&node.clients, 1, memory_order_relaxed);
+    if (l->socket != NULL) l->socket->notify = NULL;
+    flow_link_close(l->socket);
+    buf_free(&l->in);
+    buf_free(&l->out);
+    buf_free(&l->ends);
+    buf_free(&l->free_channels);
+    mem_free(MEM_CONN, l, sizeof *l);
+}
+
+void links__close(struct worker *w)
+{
+    struct proxy_worker *pw = part_state(w, proxy);
+    pw->busy_links = NULL;
+    while (pw->links != NULL) {
+        pw->links->is_lost = pw->links->is_busy = true;
+        end_channels(pw->links);
+        carried__finish(pw->links);
+        link_free(pw->links);
+    }
+}
+
+/* ---- The steps of an event-loop iteration. */
+
+void links__poll(struct worker *w)
+{
+    const struct proxy_worker *pw = part_state(w, proxy);
+    for (struct proxy_link *l = pw->busy_links; l != NULL; l = l->next_busy) {
+        l->has_news = false;
+        carried__finish(l);
+        read_frames(l);
+        l->is_lost |= l->socket != NULL && l->socket->broken != NULL;
+        if (!l->is_lost) continue;
+        end_channels(l);
+        l->is_over = true;
+    }
+}
+
+static void flush(struct proxy_link *l)
+{
+    if (l->taken > 0) buf_consume(input_of(l), l->taken);
+    l->taken = 0;
+    if (l->socket != NULL && l->socket->broken == NULL) flow_link_flush(l->socket);
+    if (l->socket != NULL && l->socket->broken != NULL) l->has_news = true;
+    if (l->twin != NULL && l->out.len > 0) {
+        buf_add_bytes(&l->twin->in, buf_bytes(&l->out));
+        l->out.len = 0;
+        link__wake(l->twin);
+    }
+    if (output_of(l)->len == 0) l->last_frame = NO_FRAME;
+}
+
+void links__flush(struct worker *w)
+{
+    struct proxy_worker *pw = part_state(w, proxy);
+    struct proxy_link *next = pw->busy_links;
+    pw->busy_links = NULL;
+    pw->links_are_due = false;
+    for (struct proxy_link *l; (l = next) != NULL;) {
+        next = l->next_busy;
+        l->is_busy = false;
+        if (l->is_over && l->streams == 0) {
+            link_free(l);
+            continue;
+        }
+        if (!l->is_lost) flush(l);
+        if (l->has_news || l->is_lost || carried__is_due(l))
+            link__wake(l);
+        else if (l->sending != NULL)
+            enlist(l);
+    }
+}
+
+/* ---- Timeouts and redialing, checked once a second. */
+
+static bool is_hopeless(const struct proxy_link *l)
+{
+    const struct slotmap *m = l->worker->map;
+    uint16_t index = slotmap_node_find(m, l->node);
+    if (index == SLOTMAP_NONE) return true;
+    if (l->kind == LINK_ACCEPTED) return false;
+    return m->nodes[index].down ||
+           (!l->was_up && l->dial_s > cluster_opts.node_timeout_ms / 1000 + 1);
+}
+
+void links__cron(struct worker *w)
+{
+    const struct proxy_worker *pw = part_state(w, proxy);
+    for (struct proxy_link *l = pw->links; l != NULL; l = l->next) {
+        l->dial_s += !l->was_up;
+        if (l->twin == NULL && is_hopeless(l)) {
+            l->is_lost = true;
+            link__wake(l);
+        } else if (!l->was_up && l->twin == NULL && !l->is_lost) {
+            dial__start(l); /* Dial again, because the bus does not report a failed dial. */
+        }
+        size_t keep = l->kind == LINK_PLAIN ? 0 : KEEP_BYTES;
+        if (input_of(l)->len == 0) buf_shrink(input_of(l), keep);
+        if (output_of(l)->len == 0) buf_shrink(output_of(l), keep);
+        if (l->socket != NULL && !flow_link_busy(l->socket)) buf_shrink(&l->socket->wire, keep);
+    }
+}

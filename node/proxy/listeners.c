@@ -1,0 +1,65 @@
+/* node/proxy/listeners.c: clients of the one address that wait for news of other nodes, on the
+ * client's worker. A subscriber keeps a channel to every node. While a node has such a peer, it
+ * broadcasts its keyspace events and sharded messages (node/pubsub/broadcast.c).
+ *
+ * The peers of a client with CLIENT TRACKING track for it, and their invalidations come back on
+ * the channels. Whenever one may have been lost, the client is told to drop its whole cache. */
+#include "node/proxy/proxy_priv.h"
+#include "node/pubsub/subscribers.h"
+#include "node/pubsub/tracking.h"
+
+static _Atomic uint32_t listening_peers;
+
+bool proxy_has_listeners(void)
+{
+    return atomic_load_explicit(&listening_peers, memory_order_relaxed) > 0;
+}
+
+void listeners__set_peer(struct proxy_client *p, bool listens)
+{
+    if (p->peer.listens != listens) listening_peers += listens ? 1 : UINT32_MAX;
+    p->peer.listens = listens;
+}
+
+static bool tracks_prefixes(const struct conn *c)
+{
+    return tracking_of(c) != NULL && (tracking_of(c)->how & TRACKING_BCAST);
+}
+
+bool listeners__review(struct conn *c)
+{
+    bool begins = channel_any(c) && !proxy__client(c)->listens;
+    if (begins) proxy__of(c)->listens = true;
+    return begins || tracks_prefixes(c);
+}
+
+/* Reaches the nodes that have joined or come back, and covers clients from before proxy mode. */
+void listeners__cron(struct conn *c)
+{
+    const struct worker *w = c->worker;
+    if (!(c->flags & CONN_INSPECTED) || conn_is_peer(c) || node.stopping) return;
+    route__note_address(c);
+    if (!proxy_is_one_address(c) || !(channel_any(c) || tracks_prefixes(c))) return;
+    (void)listeners__review(c);
+    for (uint32_t i = 0; i < w->map->nodes_count; i++)
+        if (i != w->map_me && !w->map->nodes[i].down)
+            upstream__keep_told(proxy__client(c), w->map->nodes[i].info.id);
+}
+
+static void drop_cache(struct conn *c, void *unused)
+{
+    (void)unused;
+    if (tracking_of(c) != NULL && !conn_is_peer(c) && route__is_one_address(c))
+        tracking_tell(c, bytes_view(NULL, 0));
+}
+
+/* A slot's new primary does not know who has read its keys. */
+void listeners__follow_map(struct worker *w)
+{
+    struct proxy_worker *pw = part_state(w, proxy);
+    if (likely(pw->map_version == w->map_version) || w->map == NULL) return;
+    uint64_t layout = peer__layout(w->map);
+    if (layout != pw->layout && tracking_clients > 0) worker_each_conn(w, drop_cache, NULL);
+    pw->map_version = w->map_version;
+    pw->layout = layout;
+}

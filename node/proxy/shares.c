@@ -1,0 +1,219 @@
+/* node/proxy/shares.c: commands whose answer has a share on every node, such as CLIENT LIST and
+ * PUBSUB NUMSUB. A load balancer spreads the clients of the one address, so no node knows them all.
+ * The command first runs here, and the client's worker then adds what the other nodes answer. */
+#include <stdlib.h>
+
+#include "node/proxy/proxy_priv.h"
+#include "shard/resp/fields.h"
+
+#define KEYSPACE "# Keyspace\r\n"
+
+static bool has_answered(const struct fragment *f)
+{
+    return f->state == FRAGMENT_DONE && f->reply.data[0] != RESP_ERROR;
+}
+
+/* Runs the next statement for each fragment f that has a share. This node's is the first. */
+#define EACH_SHARE(f, j)                                                                           \
+    for (struct fragment *f = (j)->fragments; f < (j)->fragments + (j)->count; f++)                \
+        if (has_answered(f))
+
+static void merge_sum(struct proxy_job *j, struct reply *r)
+{
+    int64_t sum = 0;
+    EACH_SHARE(f, j) sum += fragment__next_number(f);
+    reply_i64(r, sum);
+}
+
+static void merge_counts(struct proxy_job *j, struct reply *r)
+{
+    int64_t words = fragment__next_count(j->fragments);
+    EACH_SHARE(f, j) j->malformed |= f != j->fragments && fragment__next_count(f) != words;
+    for (reply_array(r, words); words > 0; words -= 2) {
+        struct bytes name = {0};
+        int64_t sum = 0;
+        EACH_SHARE(f, j)
+        {
+            name = fragment__next_string(f);
+            sum += fragment__next_number(f);
+        }
+        reply_bulk(r, name);
+        reply_i64(r, sum);
+    }
+}
+
+static int by_bytes(const void *a, const void *b)
+{
+    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
+}
+
+/* Replies each name once, and returns their number. */
+static int64_t list_names(struct proxy_job *j, struct reply *r)
+{
+    struct buf all = {.tag = MEM_REPLY};
+    int64_t distinct = 0;
+    EACH_SHARE(f, j)
+    for (int64_t left = fragment__next_count(f); left > 0; left--) {
+        struct bytes name = fragment__next_string(f);
+        buf_add(&all, &name, sizeof name);
+    }
+    struct bytes *names = (void *)all.data;
+    size_t count = all.len / sizeof *names;
+    if (count > 1) qsort(names, count, sizeof *names, by_bytes);
+    for (size_t i = 0; i < count; i++) {
+        if (i > 0 && bytes_equal(names[i], names[i - 1])) continue;
+        reply_bulk(r, names[i]);
+        distinct++;
+    }
+    buf_free(&all);
+    return distinct;
+}
+
+static void merge_names(struct proxy_job *j, struct reply *r)
+{
+    struct reply_later later = reply_later(r, '*');
+    reply_later_done(r, later, list_names(j, r));
+}
+
+static void merge_distinct(struct proxy_job *j, struct reply *r)
+{
+    reply_i64(r, list_names(j, &(struct reply){.muted = true}));
+}
+
+/* Returns a reply's text, without the format that RESP3 puts before it. */
+static struct bytes text_of(struct fragment *f)
+{
+    struct bytes text = fragment__next_string(f);
+    if (f->reply.data[0] == RESP_VERBATIM) (void)fields_skip(&text, "txt:");
+    return text;
+}
+
+static void merge_lines(struct proxy_job *j, struct reply *r)
+{
+    struct buf all = {.tag = MEM_REPLY};
+    EACH_SHARE(f, j) buf_add_bytes(&all, text_of(f));
+    reply_verbatim(r, "txt", buf_bytes(&all));
+    buf_free(&all);
+}
+
+static void merge_success(struct proxy_job *j, struct reply *r)
+{
+    const struct fragment *chosen = j->fragments;
+    EACH_SHARE(f, j) if (!has_answered(chosen)) chosen = f;
+    reply_raw(r, buf_bytes(&chosen->reply));
+}
+
+/* ---- INFO keyspace. */
+
+struct database {
+    double keys, expires, ttl, timed;
+};
+
+/* Adds the lines of a Keyspace section at the start of `text`, and returns what follows them. */
+static struct bytes add_databases(struct database *all, struct bytes text)
+{
+    while (proxy__begins(text, "db")) {
+        struct bytes line = fields_cut(&text, '\n'), name = fields_cut(&line, ':');
+        uint64_t db;
+        if (!fields_skip(&name, "db") || !num_parse_u64(name, &db) || db > UINT8_MAX) continue;
+        all[db].keys += fields_item(line, "keys");
+        all[db].expires += fields_item(line, "expires");
+        all[db].ttl += fields_item(line, "avg_ttl") * fields_item(line, "expires");
+        all[db].timed += fields_item(line, "subexpiry");
+    }
+    return text;
+}
+
+static void merge_keyspace(struct proxy_job *j, struct reply *r)
+{
+    struct database all[UINT8_MAX + 1] = {{0}};
+    struct buf out = {.tag = MEM_REPLY};
+    struct bytes tail = {0};
+    uint32_t missing = j->count;
+    EACH_SHARE(f, j)
+    {
+        struct bytes text = text_of(f);
+        const uint8_t *title = memmem(text.data, text.len, KEYSPACE, strlen(KEYSPACE));
+        size_t head = title != NULL ? (size_t)(title - text.data) + strlen(KEYSPACE) : text.len;
+        struct bytes rest = add_databases(all, bytes_view(text.data + head, text.len - head));
+        missing--;
+        if (f != j->fragments) continue;
+        buf_add(&out, text.data, head);
+        tail = rest;
+    }
+    for (const struct database *d = all; d < all + COUNT_OF(all); d++)
+        if (d->keys > 0)
+            buf_addf(&out, "db%d:keys=%.0f,expires=%.0f,avg_ttl=%.0f,subexpiry=%.0f\r\n",
+                     (int)(d - all), d->keys, d->expires, d->expires > 0 ? d->ttl / d->expires : 0,
+                     d->timed);
+    if (missing > 0) buf_addf(&out, "primaries_not_counted:%u\r\n", missing);
+    buf_add_bytes(&out, tail);
+    reply_verbatim(r, "txt", buf_bytes(&out));
+    buf_free(&out);
+}
+
+/* ---- Asking the other nodes. */
+
+static void join(struct call *c, void *job, const struct bytes *none, uint32_t zero)
+{
+    struct proxy_job *j = job;
+    (void)none, (void)zero;
+    if (c->conn == NULL) return;
+    size_t start = c->reply->out->len;
+    j->merge(j, c->reply);
+    if (!j->malformed) return;
+    c->reply->out->len = start;
+    reply_raw(c->reply, BYTES_LIT(MALFORMED_ERROR "\r\n"));
+}
+
+static void submit(struct worker *w, struct everywhere *ask, void *job)
+{
+    (void)w;
+    ((struct proxy_job *)job)->ask = ask;
+    job__submit(job);
+}
+
+static bool has_share(const struct worker *w, uint32_t index, enum proxy_merge how)
+{
+    const struct slotmap *m = w->map;
+    uint16_t group = m->nodes[index].group;
+    if (how != MERGE_KEYSPACE) return index != w->map_me && !m->nodes[index].down;
+    return group != SLOTMAP_NONE && group != m->nodes[w->map_me].group &&
+           m->groups[group].primary == index && m->groups[group].slots_count > 0;
+}
+
+bool proxy_needs_shares(const struct call *c)
+{
+    const struct conn *conn = call_conn(c);
+    return conn != NULL && proxy_is_one_address(conn) && !(conn->flags & CONN_CLOSING) &&
+           conn->worker->map->nodes_count > 1 && !node_is_busy() && !node.stopping;
+}
+
+void proxy_add_shares(struct call *c, size_t start, enum proxy_merge how, struct bytes question)
+{
+    static job_merge *const merges[] = {
+        [MERGE_SUM] = merge_sum,          [MERGE_COUNTS] = merge_counts,
+        [MERGE_NAMES] = merge_names,      [MERGE_DISTINCT] = merge_distinct,
+        [MERGE_LINES] = merge_lines,      [MERGE_SUCCESS] = merge_success,
+        [MERGE_KEYSPACE] = merge_keyspace};
+    if (!proxy_needs_shares(c) || (c->reply->errored && how != MERGE_SUCCESS)) return;
+    const struct worker *w = call_conn(c)->worker;
+    struct buf *out = c->reply->out;
+    struct proxy_job *j = job__new(call_conn(c), JOB_ONE_NODE_EACH, merges[how]);
+    job__add_answered(j, bytes_view(out->data + start, out->len - start));
+    out->len = start;
+    c->reply->errored = false;
+    for (uint32_t i = 0; i < w->map->nodes_count; i++)
+        if (has_share(w, i, how)) job__add_for_node(j, i, question)->is_optional = true;
+    worker_ask(c, w->index, submit, join, j);
+}
+
+/* The session that precedes the question tells the other nodes what the client listens to. */
+void proxy_announce(struct call *c, size_t start)
+{
+    struct conn *conn = call_conn(c);
+    if (!proxy_needs_shares(c) || conn_is_peer(conn) || conn->session.reply_mode != REPLY_ON)
+        return;
+    if (listeners__review(conn))
+        proxy_add_shares(c, start, MERGE_SUCCESS, BYTES_LIT("*1\r\n$4\r\n@NOP\r\n"));
+}
