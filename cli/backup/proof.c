@@ -3,7 +3,9 @@
 #include <errno.h>
 #include <signal.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <sys/prctl.h>
+#include <sys/statvfs.h>
 
 #include <sys/wait.h>
 #include <unistd.h>
@@ -11,6 +13,7 @@
 #include "cli/backup/claims.h"
 #include "cli/backup/stage.h"
 #include "cli/copy/sink.h"
+#include "cli/moon.h"
 #include "cli/output.h"
 #include "shard/base/num.h"
 
@@ -165,10 +168,7 @@ static enum cli_exit prove_part(struct repository *r, const struct backup *b, st
 {
     char folder[STORE_PATH_BYTES];
     struct scratch scratch;
-    if (s->memory_bytes > stage_free_bytes() / 4 * 3)
-        return cli_fail(CLI_REFUSED, "Give this machine more memory, or run with --prove-every 0.",
-                        "trial restore: part %zu needs %.0f MB of memory, which are not free",
-                        s->part, (double)s->memory_bytes / 1e6);
+
     enum cli_exit code = stage_part(r, b, s->part, work, store_path("%zu", s->part).text);
     if (code != CLI_OK) return code;
     snprintf(folder, sizeof folder, "%s/%zu", work->root, s->part);
@@ -180,19 +180,50 @@ static enum cli_exit prove_part(struct repository *r, const struct backup *b, st
     return code;
 }
 
+/* A trial must not take the last memory or disk of a machine on which a node may run. */
+static enum cli_exit check_means(const struct proof *p, const struct backup *b,
+                                 const struct store *work)
+{
+    struct statvfs disk;
+    uint64_t bytes = b->bytes;
+    EACH_IN (const struct store_name, piece, &b->pieces) {
+        bytes += piece->bytes;
+    }
+    if (manifest_is_encrypted(&b->manifest) &&
+        (moon_key_file == NULL || (moon_key_file = realpath(moon_key_file, NULL)) == NULL))
+        return cli_fail(CLI_REFUSED,
+                        "Give the file with its key by --key-file, or run with --prove-every 0.",
+                        "trial restore: the backup is encrypted");
+    if (statvfs(work->root, &disk) == 0 && bytes > (uint64_t)disk.f_bavail * disk.f_frsize / 2)
+        return cli_fail(
+            CLI_REFUSED, "--work-dir chooses another disk.",
+            "trial restore: its %.0f MB would take more than half of the free space of %s",
+            (double)bytes / 1e6, work->root);
+    EACH_IN (const struct sample, s, &p->samples) {
+        if (s->memory_bytes > stage_free_bytes() / 4 * 3)
+            return cli_fail(CLI_REFUSED,
+                            "Give this machine more memory, or run with --prove-every 0.",
+                            "trial restore: part %zu needs %.0f MB of memory, which are not free",
+                            s->part, (double)s->memory_bytes / 1e6);
+    }
+    return CLI_OK;
+}
+
 static enum cli_exit prove(const struct proof *p, const char *url)
 {
     struct repository r;
     struct store work;
-    enum cli_exit code =
-        repository_open(&r, "trial restore", store_path("./%s/%s", url, p->backup).text + 2);
+    char place[STORE_PATH_BYTES];
+    snprintf(place, sizeof place, "%s/%s", url, p->backup);
+    enum cli_exit code = repository_open(&r, "trial restore", place);
     struct backup *b = (void *)r.backups.data;
     if (code == CLI_OK && !r.named)
         code = cli_fail(CLI_NOT_FOUND, NULL, "trial restore: %s is gone", p->backup);
     if (code == CLI_OK) code = backup_list_archive(&r, b);
     if (code == CLI_OK) code = stage_open(&work, p->work_dir, r.verb);
     if (code != CLI_OK) return code;
-    code = stage_archive(&r, b, AT_THE_END, &work, 0);
+    code = check_means(p, b, &work);
+    if (code == CLI_OK) code = stage_archive(&r, b, AT_THE_END, &work, 0);
     EACH_IN (const struct sample, s, &p->samples) {
         if (code == CLI_OK) code = prove_part(&r, b, &work, s);
     }
@@ -228,7 +259,8 @@ bool proof_collect(struct proof *p, struct sources *sources, struct store *store
     if (p->child == 0 || waitpid(p->child, &status, WNOHANG) == 0) return false;
     int code = WIFEXITED(status) ? WEXITSTATUS(status) : CLI_FAILED;
     p->child = 0;
-    put_off(p, code == CLI_OK ? p->every_s : RETRY_S);
+    put_off(p, code == CLI_OK || (code == CLI_UNHEALTHY && p->has_failed) ? p->every_s : RETRY_S);
+    p->has_failed = code == CLI_UNHEALTHY;
     if (code == CLI_OK) printf("proven: a trial restore of %s is equal to its source\n", p->backup);
     (void)fflush(stdout);
     if (code != CLI_OK && code != CLI_UNHEALTHY) return false;

@@ -13,6 +13,8 @@ struct proof {
     struct buf samples;
     pid_t child; /* 0 if none runs */
     char backup[256];
+    bool
+        has_failed; /* Its last trial has. If the next one does too, another backup does not help. */
     bool has_asked; /* It has looked when the last proof was. */
 };
 void proof_init(struct proof *p, double every_s, const char *work_dir);

@@ -11,6 +11,7 @@
 #include "shard/base/xxh3.h"
 
 #define RETRY_S_MAX 30.0
+#define WATCH_S 0.1
 #define LOOK_S 3600.0 /* The store is searched for other backups at least so often. */
 
 struct runner {
@@ -25,7 +26,7 @@ struct runner {
     uint32_t good;
     int64_t epoch_us, next_epoch_us; /* of the archive's time, and of the agreed one */
     int64_t backups;
-    double looked_s;
+    double looked_s, version;
     bool must_resume, has_said_wait;
     struct proof proof;
 };
@@ -159,9 +160,17 @@ static enum cli_exit begin_backup(struct runner *r)
 
 /* ---- the schedule */
 
+/* It rises with every change of a group's primary, slots or in-sync set. */
+static double version_of(struct peer *node)
+{
+    peer_forget(node);
+    return fields_number(PEER_TRY(node, "CLUSTER", "INFO")->text, "cluster_meta_version");
+}
+
 static enum cli_exit turn(struct runner *r, bool is_last)
 {
     enum cli_exit code = r->must_resume ? archive_resume(&r->archive) : CLI_OK;
+    r->version = version_of(r->node);
     if (code != CLI_OK) return code;
     sources_open(&r->sources, r->node, r->token, r->epoch_us);
     r->sources.max_rate = (double)r->schedule->create.max_rate;
@@ -183,10 +192,15 @@ static enum cli_exit turn(struct runner *r, bool is_last)
     return code;
 }
 
-static void wait_for(double seconds)
+/* A change of the cluster ends the wait. A replica that has just caught up cannot stand in for the time before, and a primary that
+ * has just handed over may be stopped next. */
+static void wait_for(struct runner *r, double seconds)
 {
-    for (double end_s = cli_now_s() + seconds; !cli_interrupted && cli_now_s() < end_s;)
-        cli_sleep(end_s - cli_now_s() < 0.1 ? end_s - cli_now_s() : 0.1);
+    bool watches = r->seeds.len > 0 && r->node->failure == CLI_OK;
+    for (double end_s = cli_now_s() + seconds; !cli_interrupted && cli_now_s() < end_s;) {
+        cli_sleep(end_s - cli_now_s() < WATCH_S ? end_s - cli_now_s() : WATCH_S);
+        if (watches && version_of(r->node) != r->version) return;
+    }
 }
 
 enum cli_exit backup_run(struct repository *repository, struct peer *node, const struct schedule *s)
@@ -210,7 +224,7 @@ enum cli_exit backup_run(struct repository *repository, struct peer *node, const
         /* While a primary is lost the cluster is watched closely, because its successor's WAL is the only copy of its last writes. */
         if (code == CLI_OK || r.has_said_wait)
             pause_s = code != CLI_OK && s->interval_s > 1 ? 1 : s->interval_s;
-        wait_for(pause_s);
+        wait_for(&r, pause_s);
         if (pause_s < RETRY_S_MAX) pause_s *= 1.25;
         stops = atomic_exchange(&cli_interrupted, false); /* One more piece is written then. */
         code = seeds_connect(&r.seeds, node, &given) ? turn(&r, stops) : peer_check(node);

@@ -382,7 +382,9 @@ def test_encrypted_data_stays_encrypted(tmp_path):
         path.write_text(secrets.token_hex(32) + "\n")
         path.chmod(0o600)
     with start_moon(appendonly="yes", args=["--encryption-at-rest", "aes-256-gcm", "--encryption-key-file", key]) as node, node.client() as c:
-        with Running(tmp_path / "run.log", "backup", "run", tmp_path / "b", "--interval", "50ms", "-p", node.port):
+        with Running(tmp_path / "run.log", "backup", "run", tmp_path / "b", "--interval", "50ms", "--prove-every", "100ms", "--key-file", key, "--work-dir", tmp_path,
+                     "-p", node.port) as run:
+            soon(lambda: "proven:" in run.said())
             for name in ("backed-up", "archived"):
                 c.call("SET", name, "nobody-may-read-this")
                 await_archive(tmp_path / "b", now())
