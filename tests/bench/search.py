@@ -148,6 +148,7 @@ def text_queries(corpus):
         "a common word": [w for w, _ in common.most_common(16)],
         "a word": [w[0] for w in typed],
         "two words": [f"{w[0]} {w[1]}" for w in typed],
+        "all of the words": [" ".join(w) for w in typed],
         "any of the words": ["|".join(w) for w in typed],
         "a phrase": [f'"{p}"' for p, _ in pairs.most_common(48)],
         "a prefix": [f"{w[0][:4]}*" for w in typed],

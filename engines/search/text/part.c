@@ -83,25 +83,33 @@ static bool has_any(const uint64_t *bits, uint32_t base, uint32_t first, uint32_
     return any != 0;
 }
 
-static void look_at_run(const struct leg *leg, uint32_t block, field_bits fields,
-                        const struct worth *worth, const struct chunk *c, struct run *run,
-                        struct doc_window *w)
+/* As postings_read_window(), for a word that must be in one of the fields. */
+static uint32_t read_in_fields(const struct postings *in, uint32_t block, field_bits fields,
+                               const struct doc_window *w, struct run *run)
 {
-    if (fields != 0) only_fields(&leg->term->in, block, fields, run);
-    uint32_t from = 0, to = run->count;
-    while (from < to && run->docs[from] < w->base)
-        from++;
-    while (from < to && run->docs[to - 1] - w->base >= WINDOW_DOCS)
-        to--;
-    const uint32_t base = w->base;
-    for (uint32_t i = 0; i < BLOCK_DOCS; i++) /* A fixed count lets the compiler use vectors. */
-        run->docs[i] -= base;
-    if (w->among != NULL) to = only_among(w->among, run, from, to);
-    add_bits(run->docs, from, to, w->bits);
-    if (w->scores == NULL || from == to) return;
-    if (w->scored != NULL && !has_any(w->scored, 0, run->docs[from], run->docs[to - 1])) return;
-    if (w->scored != NULL) to = only_among(w->scored, run, from, to);
-    add_scores(leg, worth, c, run, from, to, w->scores);
+    uint32_t next = NO_DOC, kept = 0;
+    postings_read(in, block, run);
+    for (uint32_t i = run->count; i > 0 && run->docs[i - 1] >= w->base + WINDOW_DOCS; i--)
+        next = run->docs[i - 1];
+    only_fields(in, block, fields, run);
+    for (uint32_t i = 0; i < run->count; i++) {
+        uint32_t doc = run->docs[kept] = run->docs[i] - w->base;
+        run->tfs[kept] = run->tfs[i];
+        kept += doc < WINDOW_DOCS;
+    }
+    run->count = w->among != NULL ? only_among(w->among, run, 0, kept) : kept;
+    return next;
+}
+
+static void look_at_run(const struct leg *leg, const struct worth *worth, const struct chunk *c,
+                        struct run *run, struct doc_window *w)
+{
+    uint32_t count = run->count;
+    add_bits(run->docs, 0, count, w->bits);
+    if (w->scores == NULL || count == 0) return;
+    if (w->scored != NULL && !has_any(w->scored, 0, run->docs[0], run->docs[count - 1])) return;
+    if (w->scored != NULL) count = only_among(w->scored, run, 0, count);
+    add_scores(leg, worth, c, run, 0, count, w->scores);
 }
 
 void text__look(const struct text *t, struct leg *leg, field_bits fields, const struct worth *worth,
@@ -123,13 +131,11 @@ void text__look(const struct text *t, struct leg *leg, field_bits fields, const 
             if (leg->next != NO_DOC) return;
             continue;
         }
-        postings_prefetch(in, k + 1);
-        postings_read(in, k, &run);
-        memset(run.docs + run.count, 0, (BLOCK_DOCS - run.count) * sizeof *run.docs);
-        leg->next = NO_DOC; /* exactly, so that a rare term is not read again in each window */
-        for (uint32_t i = run.count; i > 0 && run.docs[i - 1] > last; i--)
-            leg->next = run.docs[i - 1];
-        if (c != NULL) look_at_run(leg, k, fields, worth, c, &run, w);
+        if (w->among == NULL) postings_prefetch(in, k + 1);
+        /* `next` is exact, so that a rare term is not read again in each window. */
+        leg->next = fields == 0 ? postings_read_window(in, k, w, &leg->mark, &run)
+                                : read_in_fields(in, k, fields, w, &run);
+        if (c != NULL) look_at_run(leg, worth, c, &run, w);
         if (leg->next != NO_DOC) return;
     }
 }

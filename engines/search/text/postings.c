@@ -1,5 +1,6 @@
 #include "engines/search/text/postings.h"
 
+#include "engines/search/window.h"
 #include "shard/base/assert.h"
 #include "shard/base/codec.h"
 #include "shard/base/mem.h"
@@ -328,6 +329,105 @@ void postings_read(const struct postings *p, uint32_t block, struct run *out)
         out->docs[i] = r.posting.doc;
         out->tfs[i] = r.posting.tf;
     }
+}
+
+HOT_INLINE uint32_t cell_of(const uint8_t *column, uint32_t bytes, uint32_t i)
+{
+    uint32_t v = 0;
+    if (bytes == 1) return column[i];
+    if (bytes == 2) memcpy(&v, column + 2 * (size_t)i, 2);
+    if (bytes > 2) memcpy(&v, column + 4 * (size_t)i, 4);
+    return v;
+}
+
+/* Returns the place of the block's first document from `doc` on. */
+HOT_INLINE uint32_t place_of(const struct block *b, uint32_t bytes, uint32_t doc)
+{
+    uint32_t at = 0;
+    if (doc <= b->first || doc > b->last) return doc <= b->first ? 0 : BLOCK_DOCS;
+    for (uint32_t step = BLOCK_DOCS / 2; step > 0; step /= 2)
+        at += step & -(uint32_t)(cell_of(b->data, bytes, at + step - 1) < doc - b->first);
+    return at;
+}
+
+#define SEARCH_STEPS 8u /* Finding a document costs as much as passing so many. */
+
+/* Looks up each wanted document, and leaves its place in out->tfs. Returns false if they are too many for that. */
+HOT_INLINE bool find_wanted(const struct block *b, uint32_t bytes, const struct doc_window *w,
+                            uint32_t from, uint32_t to, struct run *out)
+{
+    uint32_t shift = b->first - w->base, wanted = 0;
+    uint32_t first = (cell_of(b->data, bytes, from) + shift) / 64,
+             last = (cell_of(b->data, bytes, to - 1) + shift) / 64;
+    for (uint32_t i = first; i <= last; i++)
+        wanted += (uint32_t)__builtin_popcountll(w->among[i]);
+    if (wanted * SEARCH_STEPS > to - from) return false;
+    for (uint32_t i = first; wanted > 0; i++)
+        for (uint64_t bits = w->among[i]; bits != 0; bits &= bits - 1, wanted--) {
+            uint32_t doc = 64 * i + (uint32_t)__builtin_ctzll(bits),
+                     at = place_of(b, bytes, w->base + doc);
+            out->docs[out->count] = doc;
+            out->tfs[out->count] = at;
+            out->count += at < BLOCK_DOCS && cell_of(b->data, bytes, at) + shift == doc;
+        }
+    return true;
+}
+
+HOT_INLINE uint32_t read_block_window(const struct block *b, uint32_t bytes,
+                                      const struct doc_window *w, struct run *out)
+{
+    const uint8_t *tfs = b->data + BLOCK_DOCS * (size_t)bytes;
+    uint32_t from = place_of(b, bytes, w->base), to = place_of(b, bytes, w->base + WINDOW_DOCS);
+    uint32_t shift = b->first - w->base, count = 0;
+    out->count = 0;
+    if (w->among == NULL && to - from == BLOCK_DOCS) {
+        out->count = BLOCK_DOCS;
+        widen(b->data, bytes, shift, out->docs);
+        widen(tfs, b->tf_bytes, 1, out->tfs);
+        return NO_DOC;
+    }
+    if (from < to && (w->among == NULL || !find_wanted(b, bytes, w, from, to, out))) {
+        for (uint32_t i = from; i < to; i++) {
+            uint32_t doc = out->docs[count] = cell_of(b->data, bytes, i) + shift;
+            out->tfs[count] = i;
+            count += w->among == NULL || (w->among[doc / 64] >> doc % 64 & 1);
+        }
+        out->count = count;
+    }
+    for (uint32_t i = 0; i < out->count; i++)
+        out->tfs[i] = 1 + cell_of(tfs, b->tf_bytes, out->tfs[i]);
+    return to < BLOCK_DOCS ? b->first + cell_of(b->data, bytes, to) : NO_DOC;
+}
+
+static uint32_t read_tail_window(const struct postings *p, const struct doc_window *w,
+                                 struct tail_mark *mark, struct run *out)
+{
+    if (mark->docs != p->docs || mark->last != p->last || mark->before >= w->base)
+        *mark = (struct tail_mark){p->docs, p->last, 0, tail_start(p).posting.doc};
+    struct record r = {.posting.doc = mark->before};
+    out->count = 0;
+    while (mark->offset < p->tail_len) {
+        const uint8_t *next = next_record(p, p->tail + mark->offset, &r);
+        uint32_t doc = r.posting.doc - w->base;
+        if (r.posting.doc >= w->base && doc >= WINDOW_DOCS) return r.posting.doc;
+        mark->offset = (uint32_t)(next - p->tail);
+        mark->before = r.posting.doc;
+        if (r.posting.doc < w->base || (w->among != NULL && !(w->among[doc / 64] >> doc % 64 & 1)))
+            continue;
+        out->docs[out->count] = doc;
+        out->tfs[out->count++] = r.posting.tf;
+    }
+    return NO_DOC;
+}
+
+uint32_t postings_read_window(const struct postings *p, uint32_t block, const struct doc_window *w,
+                              struct tail_mark *mark, struct run *out)
+{
+    if (block >= full_blocks(p)) return read_tail_window(p, w, mark, out);
+    const struct block *b = &p->blocks[block];
+    return b->doc_bytes == 1   ? read_block_window(b, 1, w, out)
+           : b->doc_bytes == 2 ? read_block_window(b, 2, w, out)
+                               : read_block_window(b, 4, w, out);
 }
 
 void postings_read_fields(const struct postings *p, uint32_t block, bool high, uint64_t *out)

@@ -56,6 +56,17 @@ struct run {
     uint32_t docs[BLOCK_DOCS], tfs[BLOCK_DOCS];
 };
 void postings_read(const struct postings *p, uint32_t block, struct run *out);
+/* Where the last read of a tail has stopped. All zeros is its start. */
+struct tail_mark {
+    uint32_t docs,
+        last; /* Of the postings at that time: the mark holds only while they are the same. */
+    uint32_t offset, before;
+};
+/* Reads only the block's documents in a window, counted from its base, and with w->among only those. Returns the block's first
+ * document behind the window, or NO_DOC. */
+struct doc_window;
+uint32_t postings_read_window(const struct postings *p, uint32_t block, const struct doc_window *w,
+                              struct tail_mark *mark, struct run *out);
 /* Reads everything of a block, and returns how many documents it has. */
 uint32_t postings_read_whole(const struct postings *p, uint32_t block, struct posting *out);
 /* Reads the bits of the first 64 fields, or with `high` those of the others. */

@@ -184,6 +184,7 @@ struct leg {
     uint32_t block; /* the first that may reach the window to come */
     uint32_t next;  /* no document of it is before this one but for those that were looked at */
     double idf;
+    struct tail_mark mark;
 };
 /* What a frequency is worth: idf · scale · tf / (own · tf + fixed + each · words). BM25 is (k1 + 1) · tf / (tf + k1 · (1 − b + b ·
  * words / average)). */
