@@ -21,6 +21,7 @@ struct groups {
     uint32_t *slots;     /* number + 1 */
     struct buf *key;     /* of the group that is looked for */
     struct crowded *crowded;
+    struct group *last;
 };
 
 struct groups *groups_new(const struct step *s, struct arena *arena)
@@ -103,7 +104,7 @@ static struct group *find(struct groups *g, struct bytes key)
 
 static const struct value none;
 
-static void add_to(struct groups *g, struct group *one, const struct value *v)
+void groups_add_to(struct groups *g, struct group *one, const struct value *v)
 {
     for (uint32_t i = 0; i < g->step->reducers_count; i++) {
         const struct reducer *r = &g->step->reducers[i];
@@ -119,7 +120,7 @@ static void add_to(struct groups *g, struct group *one, const struct value *v)
 static void add_by(struct groups *g, const struct value *v, uint32_t key)
 {
     if (key == g->step->keys_count) {
-        add_to(g, find(g, buf_bytes(g->key)), v);
+        groups_add_to(g, g->last = find(g, buf_bytes(g->key)), v);
         return;
     }
     const struct value *by = &v[g->step->keys[key].column];
@@ -144,10 +145,11 @@ bool groups_find_wide(const struct groups *g, const struct value *one)
     return combinations > WIDE_FROM;
 }
 
-void groups_add(struct groups *g, struct value *one)
+struct group *groups_add(struct groups *g, struct value *one)
 {
     g->key->len = 0;
     add_by(g, one, 0);
+    return g->last;
 }
 
 /* ---- from shard to shard */

@@ -413,6 +413,12 @@ static const struct reduce reducers[] = {
     {"RANDOM_SAMPLE", 2, 2, add_sample, merge_samples, finish_list},
 };
 
+bool reduce_only_calculates(const struct reduce *how)
+{
+    return how->add == add_row || how->add == add_number || how->add == add_least ||
+           how->add == add_greatest;
+}
+
 const struct reduce *reduce_find(struct bytes name)
 {
     for (uint32_t i = 0; i < COUNT_OF(reducers); i++)

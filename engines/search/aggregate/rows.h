@@ -138,7 +138,10 @@ int rows_compare(const struct value *a, const struct value *b, const struct step
 struct groups;
 /* It lies in the arena, which must have a guard. */
 struct groups *groups_new(const struct step *s, struct arena *arena);
-void groups_add(struct groups *g, struct value *one);
+/* Returns the last group that it has added the row to. */
+struct group *groups_add(struct groups *g, struct value *one);
+/* Adds a row whose group is known. It takes no memory if all reducers only count and calculate. */
+void groups_add_to(struct groups *g, struct group *to, const struct value *one);
 /* True if the row has lists whose combinations are too many to be added without a pause. */
 bool groups_find_wide(const struct groups *g, const struct value *one);
 /* True if a large table of groups or a large bag will soon be full. Growing it before then can be paced. */
@@ -170,6 +173,7 @@ struct reduce {
     void (*merge)(struct acc *a, const struct reducer *r, const struct acc *b, struct arena *arena);
     struct value (*finish)(struct acc *a, const struct reducer *r, struct arena *arena);
 };
+bool reduce_only_calculates(const struct reduce *how);
 const struct reduce *reduce_find(struct bytes name);
 void acc_write(const struct acc *a, struct buf *out);
 void acc_read(struct acc *a, struct reader *r, struct arena *arena);

@@ -23,7 +23,8 @@ struct making {
     struct awaited awaited;
     struct rows rows;
     struct groups *groups;
-    struct rows wide; /* rows for the groups that are added at the end, in slices */
+    struct shortcut *shortcut; /* It may be NULL. */
+    struct rows wide;          /* rows for the groups that are added at the end, in slices */
     uint64_t total;
     struct build_wait wait;
     enum rows_mode mode;
@@ -208,6 +209,77 @@ static struct value *make_row(struct making *m, const struct doc *doc, double sc
     return one;
 }
 
+/* ---- A shortcut for GROUPBY of one field: if the index has all values, a document whose value has come before needs no row. */
+
+#define SHORTCUT_BITS 9u
+
+struct shortcut {
+    const struct labels *labels;    /* Of the field, or NULL if it has numbers. */
+    const struct numbers **numbers; /* By column. NULL: it has none. */
+    uint32_t by;
+    struct value *row;
+    /* It is emptied for each slice, because a label may be freed and its address used again. */
+    struct known_group {
+        uint64_t value;
+        struct group *group;
+    } known[1u << SHORTCUT_BITS];
+};
+
+static struct known_group *known_group_of(struct shortcut *s, uint32_t doc, uint64_t *value_out)
+{
+    if (s->labels != NULL)
+        *value_out = (uintptr_t)labels_get(s->labels, doc).data;
+    else
+        memcpy(value_out, &(double){numbers_get(s->numbers[s->by], doc)}, sizeof *value_out);
+    return &s->known[*value_out * UINT64_C(0x9e3779b97f4a7c15) >> (64 - SHORTCUT_BITS)];
+}
+
+static uint64_t take_known(void *making, uint32_t number, uint64_t bits)
+{
+    struct making *m = making;
+    struct shortcut *s = m->shortcut;
+    uint32_t columns = m->a.first->count;
+    for (uint64_t value; bits != 0; bits &= bits - 1, m->total++) {
+        uint32_t doc = number + (uint32_t)__builtin_ctzll(bits);
+        const struct known_group *known = known_group_of(s, doc, &value);
+        if (known->group == NULL || known->value != value) break; /* The order of the rows stays. */
+        for (uint32_t i = 1; i < columns; i++) {
+            double v = s->numbers[i] != NULL ? numbers_get(s->numbers[i], doc) : (double)NAN;
+            s->row[i] = isnan(v) ? (struct value){0} : value_number(v);
+        }
+        groups_add_to(m->groups, known->group, s->row);
+    }
+    return bits;
+}
+
+static void plan_shortcut(struct making *m, const struct step *group)
+{
+    const struct columns *c = m->a.first;
+    if (m->a.steps != group || group->keys_count != 1 || m->needs_hash || m->a.yields_count > 0)
+        return;
+    const struct numbers **numbers = arena_alloc(&m->arena, c->count * sizeof *numbers);
+    for (uint32_t i = 0; i < c->count; i++)
+        numbers[i] = i > 0 && column_is_of_hash(&c->v[i]) && is_number(m, &c->v[i])
+                         ? m->ix->stores[c->v[i].field - m->ix->def->fields].numbers
+                         : NULL;
+    for (const struct reducer *r = group->reducers; r < group->reducers + group->reducers_count;
+         r++)
+        if (!reduce_only_calculates(r->how) ||
+            (r->column != UINT32_MAX && numbers[r->column] == NULL))
+            return;
+    uint32_t by = group->keys[0].column;
+    const struct labels *labels =
+        by > 0 && column_is_of_hash(&c->v[by]) ? labels_of(m, &c->v[by]) : NULL;
+    if (labels == NULL && numbers[by] == NULL) return;
+    m->shortcut = arena_alloc(&m->arena, sizeof *m->shortcut);
+    *m->shortcut =
+        (struct shortcut){.labels = labels,
+                          .numbers = numbers,
+                          .by = by,
+                          .row = arena_alloc(&m->arena, c->count * sizeof(struct value))};
+    match_offer_together(m->match, take_known, m);
+}
+
 struct matched {
     struct making *m;
     const struct doc *doc;
@@ -228,7 +300,12 @@ static void take_row(void *matched)
         rows_add(m->groups == NULL ? &m->rows : &m->wide, one, &m->arena);
         return;
     }
-    if (taken) groups_add(m->groups, one);
+    struct group *group = taken ? groups_add(m->groups, one) : NULL;
+    if (m->shortcut != NULL) {
+        uint64_t value;
+        struct known_group *known = known_group_of(m->shortcut, found->doc->number, &value);
+        *known = (struct known_group){value, group};
+    }
     arena_rewind(&m->row_arena, mark);
 }
 
@@ -261,6 +338,7 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
         match_skip_up_to(m->match, INFINITY);
         return;
     }
+    if (m->shortcut != NULL && take_known(m, doc->number, 1) == 0) return;
     run_guarded(m, take_row, &(struct matched){m, doc, score, distance});
 }
 
@@ -332,6 +410,7 @@ static bool begin(struct making *m, const struct engine_answer *answer, uint64_t
     a->query.hidden_slots = answer->hidden_slots;
     if (!match_open(m->e->host, m->ix, &a->query, counts, &m->match, &m->why)) return false;
     m->awaited = (struct awaited){.ix = m->ix, .take = on_match, .reads = reads_document, .ctx = m};
+    if (m->groups != NULL) plan_shortcut(m, shared);
     match_set_timeout(m->match, a->find.timeout_ms);
     guard_set_timeout(&m->guard, a->find.timeout_ms);
     const struct column *by =
@@ -432,6 +511,7 @@ static bool make_some(struct making *m, uint64_t until)
     if (m->needs_terms)
         m->words =
             show_open(&(struct show){.highlight = &(struct show_option){0}}, m->ix, &m->a.query);
+    if (m->shortcut != NULL) memset(m->shortcut->known, 0, sizeof m->shortcut->known);
     m->matched = m->matched || !awaited_step(&m->awaited, m->match, until);
     if (m->words != NULL) highlighter_free(m->words);
     m->words = NULL;

@@ -91,6 +91,8 @@ struct match {
     double skip_score;           /* NaN: nobody is skipped */
     uint64_t skipped;
     bool is_uncounted; /* Those that would be skipped need not be found. */
+    match_many *many;  /* It may be NULL. */
+    void *many_ctx;
     struct pruning pruning;
     uint64_t pattern_bytes;
     struct work_memory memory;
@@ -763,6 +765,8 @@ static void keep_for_nearest(struct match *m, uint32_t at, uint64_t bits)
 static uint32_t tell_some(struct match *m, const struct visit *v, uint32_t at, uint64_t bits)
 {
     const double *scores = m->reading.scores;
+    uint32_t taken = m->many != NULL ? TOLD_AT_ONCE / 8 : 0;
+    if (m->many != NULL) bits = m->many(m->many_ctx, m->reading.base + at, bits);
     uint32_t told = 0, count = (uint32_t)__builtin_popcountll(bits);
     bits &= isinf(m->skip_score) ? 0 : ~(m->unwanted[at / 64] | m->pruned[at / 64]);
     if (isnan(m->skip_score)) docs_prefetch(&m->ix->docs, m->reading.base + at, bits);
@@ -776,7 +780,7 @@ static uint32_t tell_some(struct match *m, const struct visit *v, uint32_t at, u
         told++;
     }
     m->skipped += count - told;
-    return told;
+    return told + taken;
 }
 
 /* Returns the first few of the bits of a word, and leaves the others for the next turn. */
@@ -843,6 +847,12 @@ static bool do_windows(struct match *m, const struct visit *v, uint64_t until)
         }
         if (m->too_costly || tell_window(m, v, until) || slice_over(until)) return true;
     }
+}
+
+void match_offer_together(struct match *m, match_many *many, void *ctx)
+{
+    m->many = many;
+    m->many_ctx = ctx;
 }
 
 void match_skip_up_to(struct match *m, double score)
