@@ -96,13 +96,16 @@ def start_feed(server):
 
 
 def fill(connection, filler, size):
-    """`filler` is Lua for element i. A first word "1/50" makes that share of the elements. Returns their number."""
+    """`filler` is Lua for element i of SIZE, or a command that scripts cannot call. A first word "1/50" makes that share of the elements. Returns their number."""
     share, _, rest = filler.partition(" ")
     if share.startswith("1/"):
         size, filler = max(size // int(share[2:]), 200), rest
-    connection.run([["FLUSHALL"]])
+    connection.run([["FLUSHALL"], ["DEBUG", "SET-ACTIVE-EXPIRE", "0"]])
+    if filler[0].isupper():
+        connection.run([filler.replace("{i}", str(i)).split() for i in range(size)])
+        return size
     for first in range(1, size + 1, FILL_STEP):
-        script = f"local call = redis.call for i = {first}, {min(first + FILL_STEP - 1, size)} do {filler} end"
+        script = f"local call, SIZE = redis.call, {size} for i = {first}, {min(first + FILL_STEP - 1, size)} do {filler} end"
         connection.run([["EVAL", script, "0"]])
     return size
 
