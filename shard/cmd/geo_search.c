@@ -6,6 +6,7 @@
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/geo_args.h"
 #include "shard/cmd/store.h"
+#include "shard/exec/meter.h"
 #include "shard/types/zset.h"
 
 enum geo_with { WITH_DISTANCE = 1, WITH_HASH = 2, WITH_POINT = 4 };
@@ -179,6 +180,9 @@ static bool parse_options(struct exec *x, const struct form *form, struct search
 
 /* ---- finding */
 
+#define FREE_CORNERS                                                                               \
+    500u /* Each further corner of a polygon costs a step for each member nearby. */
+
 struct found {
     struct bytes member;
     double distance_m, score;
@@ -189,6 +193,7 @@ struct result {
     const struct search *search;
     struct found *items; /* sorted and limited: a heap, the item that comes last on top */
     uint64_t count, room;
+    bool is_refused;
 };
 
 /* Below 0: a comes first. */
@@ -261,6 +266,9 @@ static bool look_at(struct result *r, const struct record *places, uint64_t rank
     struct zset_iter it;
     char tmp[NUM_I64_TEXT_MAX];
     struct found f;
+    uint32_t corners = r->search->area.shape == GEO_POLYGON ? r->search->area.corners_count : 0;
+    r->is_refused = corners > FREE_CORNERS && !exec_spend(r->x, count * (corners - FREE_CORNERS));
+    if (r->is_refused) return false;
     zset_iter_start(places, rank, 1, &it);
     for (; count > 0 && zset_iter_next(&it, tmp, &f.member, &f.score); count--) {
         if (!geo_has(&r->search->area, geo_place(f.score), &f.distance_m)) continue;
@@ -369,7 +377,9 @@ static void search(struct exec *x, struct search *s, const char *event)
     if (s->limit > 0 && s->order == AS_FOUND && !s->any) s->order = NEAREST_FIRST;
     find(&r, s->places);
     sort(&r);
-    if (s->store_arg != 0)
+    if (r.is_refused)
+        reply_error(x->reply, ERR_STEPS);
+    else if (s->store_arg != 0)
         store(x, &r, event);
     else
         reply_found(x, &r);
