@@ -4,6 +4,7 @@
 #include "engines/sketch/commands.h"
 #include "engines/sketch/edit.h"
 #include "engines/sketch/tdigest.h"
+#include "shard/exec/foreign.h"
 #include "shard/exec/meter.h"
 
 #define ERR_TD "ERR T-Digest: "
@@ -134,6 +135,17 @@ static bool afford_merge(struct exec *x, const struct merge *m)
     return exec_afford_repeats(x, x->argv + 3, m->keys, cost_of_source, m);
 }
 
+/* Redis gives the destination of a merge a new value, which takes its time to live away. */
+static void persist(struct exec *x)
+{
+    struct change c;
+    exec_open(x, x->argv[1], &c);
+    if (record_expire_ms(c.e.record) == -1 || !record_try_set_expire(&c.e.record, -1))
+        exec_put_back(x, &c);
+    else if (exec_commit(x, &c, NOTIFY_GENERIC, NULL))
+        exec_log(x, &c, OP_PERSIST, &x->argv[1], 1);
+}
+
 void td_merge(struct exec *x)
 {
     struct edit e;
@@ -143,10 +155,14 @@ void td_merge(struct exec *x)
     enum rc rc = tdigest_kind.build(fresh, x, SKETCH_CREATE, PAYLOAD(m.compression));
     for (uint32_t i = 0; rc == RC_OK && i < m.count; i++)
         rc = tdigest_absorb((struct tdigest *)fresh, m.sources[i]);
-    if (succeeded(x, rc) && edit_open(&e, x, TYPE_TDIGEST))
-        edit_replace(&e, fresh, "tdigest.merge");
-    else
+    if (!succeeded(x, rc) || !edit_open(&e, x, TYPE_TDIGEST)) {
         sketch_free(fresh);
+        return;
+    }
+    exec_log_group_begin(x);
+    edit_replace(&e, fresh, "tdigest.merge");
+    if (exec_is_foreign(x) && !x->reply->errored) persist(x);
+    exec_log_group_end(x);
 }
 
 /* ---- asking. An empty digest answers nan, and -2 for a rank. */

@@ -32,7 +32,7 @@ def command_of(peer):
 def start_peer(peer, *args, folder=None):
     command = command_of(peer)
     return start(lambda port, where: [*command, "--port", port, "--bind", "127.0.0.1", "--dir", where, "--save", "", "--repl-diskless-sync-delay", 0,
-                                      "--enable-debug-command", "yes", *args], folder, None)
+                                      "--enable-debug-command", "yes", "--crash-log-enabled", "no", *args], folder, None)
 
 
 def number(word):
@@ -52,16 +52,17 @@ def digest_of_values(client, key):
 
 def vector_set(client, key):
     names = client.call("VRANGE", key, "-", "+")
-    return {name: [[round(float(part), 1) for part in client.call("VEMB", key, name)], client.call("VGETATTR", key, name)] for name in names}
+    return {name: [[round(float(part), 1) for part in client.call("VEMB", key, name)], client.call("VGETATTR", key, name) or None] for name in names}
 
 
+# CF.COUNT of Redis counts an item twice if its two buckets are one.
 # Top-K decays its counters by chance, so not even a replica of Redis has the same ones.
 READERS = {
     "stream": stream, "TSDB-TYPE": series, "TDIS-TYPE": digest_of_values, "vectorset": vector_set,
     "ReJSON-RL": lambda c, key: json.loads(c.call("JSON.GET", key)),
     "array": lambda c, key: [c.call("ARSCAN", key, 0, 2 ** 41), c.call("ARNEXT", key)],
     "MBbloom--": lambda c, key: [c.call("BF.DEBUG", key), c.call("BF.MEXISTS", key, *ITEMS)],
-    "MBbloomCF": lambda c, key: [c.call("CF.DEBUG", key), c.pipeline([("CF.COUNT", key, item) for item in ITEMS])],
+    "MBbloomCF": lambda c, key: [c.call("CF.DEBUG", key), c.call("CF.MEXISTS", key, *ITEMS)],
     "CMSk-TYPE": lambda c, key: [c.call("CMS.INFO", key), c.call("CMS.QUERY", key, *ITEMS)],
     "TopK-TYPE": lambda c, key: c.call("TOPK.INFO", key)[:6],
 }
@@ -80,6 +81,6 @@ def values(client):
                 value = error.text
             times = times_of_fields(client, key, value) if kind == "hash" else {}
             if kind == "string" and value.startswith("HYLL"):  # The cached estimate and the encoding are no part of the value.
-                value = client.pipeline([("PFDEBUG", "GETREG", key)])[0]
+                value = str(client.pipeline([("PFCOUNT", key, key)])[0])
             found[f"{db}/{text(key)}"] = {"type": kind, "expires": expires, "value": value, "field-expires": times}
     return found

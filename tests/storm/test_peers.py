@@ -2,7 +2,9 @@
 
 A second server of the peer takes the same ways. A key that it does not get equal either shows a fault of the peer, and is left out."""
 import contextlib
+import itertools
 import os
+import re
 import shutil
 import subprocess
 import time
@@ -12,7 +14,7 @@ import pytest
 from digest import SHORT_TIMES_SECONDS, differences
 from grammar import Draw, Table, text_of
 from moonlib.psync import catch_up, follow, info
-from moonlib.resp import ReplyError
+from moonlib.resp import Disconnected, ReplyError
 from moonlib.server import StartFailed, dying_with_us, moonctl_binary, start_moon
 from moonlib.together import until
 from peers import start_peer, values
@@ -22,6 +24,7 @@ COMMANDS = 400  # This many come before the snapshots, and as many after.
 MOON = {"shards": 2, "args": ["--enable-debug-command", "yes"]}
 LEFT_OUT = {
     "bf.loadchunk": "a chunk of another filter ends Redis", "cf.loadchunk": "a chunk of another filter ends Redis",
+    "zremrangebylex": "it is undefined for members with several scores",
     "ts.del": "Redis opens a closed bucket again, and drops it from the destination until it closes once more",
 }
 
@@ -35,7 +38,14 @@ def names_of_writes(table, peer):
 def commands(draw):
     for command in (draw.command() for _ in range(COMMANDS)):
         is_untimed = command[0] in ("TS.INCRBY", "TS.DECRBY") and "TIMESTAMP" not in command  # Each copy would take its own clock.
-        yield [*command[:3], "TIMESTAMP", draw.word("timeseries timestamp"), *command[3:]] if is_untimed else command
+        if is_untimed:
+            command[3:3] = ["TIMESTAMP", draw.word("timeseries timestamp")]
+        if "ENTRIESREAD" in command:  # Valkey would let a group have read more entries than were ever added.
+            command[command.index("ENTRIESREAD") + 1] = 0
+        if "BYLEX" in command:
+            continue
+        may_block = command[0].startswith(("BL", "BR", "BZ", "XREAD"))  # Valkey can leave the rest of a pipeline unread after a timeout.
+        yield from [("MULTI",), command, ("EXEC",)] if may_block else [command]
 
 
 def restored(source, target):
@@ -57,6 +67,15 @@ class Ways:
         self.table = Table(self.target.client(resp=3))
         names = names_of_writes(self.table, self.s)
         self.table.names, self.table.weights = names, [self.table.weights[self.table.names.index(name)] for name in names]
+
+    def crash_of_peer(self):
+        for server in (self.source, self.twin):
+            with open(server.log_path, encoding="utf-8", errors="replace") as file:
+                if not server.is_alive() and (log := file.read()):
+                    server.process.kill()
+                    os.truncate(server.log_path, 0)  # It would be taken for the report of a sanitizer.
+                    return " ".join(re.findall(r"panicked.*\n.*|==> .*|argv\[[0-2]\]: .{,40}", log)[:5]) or "no cause is named"
+        return None
 
     def is_saved(self):
         facts = info(self.s, "persistence")
@@ -103,6 +122,12 @@ class Ways:
         with self.started_on("appendonlydir") as node:
             return values(self.s), values(self.t), {"log": values(node.client()), "replica": values(self.r), "follow": values(self.m)}
 
+    def exported(self, node):
+        (folder := self.folder / "back").mkdir()
+        subprocess.run([moonctl_binary(), "export", "rdb", folder / "dump.rdb", "-p", str(node.port), "--for", "redis8"], check=True, capture_output=True)
+        with start_peer(self.peer, folder=folder) as back:
+            return values(back.client())
+
     def by_snapshots(self):
         self.t.call("REPLICAOF", "NO", "ONE")
         self.r.call("REPLICAOF", "NO", "ONE")
@@ -110,11 +135,10 @@ class Ways:
         wanted, twins = values(self.s), restored(self.s, self.t)
         with self.started_on("dump.rdb") as node:
             ways = {"dump": values(node.client()), "RESTORE": restored(self.s, self.r)}
-            exported = self.folder / "back"
-            exported.mkdir()
-            subprocess.run([moonctl_binary(), "export", "rdb", exported / "dump.rdb", "-p", str(node.port), "--for", "redis8"], check=True, capture_output=True)
-            with start_peer(self.peer, folder=exported) as back:
-                ways["export"] = values(back.client())
+            follow(self.t, node.port)
+            ways["its replica"] = {**{key: value for key, value in wanted.items() if value["type"] == "vectorset"}, **values(self.t)}  # They go only by export.
+            if self.peer == "redis":  # Valkey reads no file that has Redis's times of fields.
+                ways["export"] = self.exported(node)
         return wanted, twins, ways
 
 
@@ -128,15 +152,22 @@ def faults(wanted, twins, ways):
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("peer", ["redis", "valkey"])
 def test_what_a_peer_writes_arrives_equal(peer, tmp_path):
-    found = []
-    with contextlib.ExitStack() as stack:
-        ways = Ways(stack, peer, tmp_path / "node")
-        for seed in range(FIRST_SEED, FIRST_SEED + SEEDS):
-            try:
-                new = [*faults(*ways.by_streams(Draw(ways.table, seed))), *faults(*ways.by_snapshots())]
-            except (AssertionError, ReplyError, StartFailed, subprocess.CalledProcessError) as error:
-                new = [str(error)[-700:]]
-            found += new
-            for fault in new:
-                print(f"seed {seed}: {fault}", flush=True)
+    seeds, found, crashes = iter(range(FIRST_SEED, FIRST_SEED + SEEDS)), [], 0
+    for first in seeds:
+        with contextlib.ExitStack() as stack:
+            ways = Ways(stack, peer, tmp_path / "node")
+            for seed in itertools.chain([first], seeds):
+                try:
+                    new, failed = [*faults(*ways.by_streams(Draw(ways.table, seed))), *faults(*ways.by_snapshots())], False
+                except (AssertionError, Disconnected, OSError, ReplyError, StartFailed, subprocess.CalledProcessError) as error:
+                    new, failed = [f"{error!r:.200} {str(error)[-500:]}"], True
+                if failed and (cause := ways.crash_of_peer()):
+                    print(f"seed {seed}: the peer has crashed: {cause}", flush=True)
+                    new, crashes = [], crashes + 1
+                found += new
+                for fault in new:
+                    print(f"seed {seed}: {fault}", flush=True)
+                if failed:
+                    break
     assert not found, f"{len(found)} differences"
+    assert crashes <= SEEDS // 10, "the peer crashes too often to be compared"

@@ -79,11 +79,11 @@ static bool refuse(struct rdb_in *in, uint64_t at, const struct resp_request *r,
 }
 
 /* Returns true for commands that change no data and are skipped. check.c has already paired
- * MULTI and EXEC. Redis before version 7 logs SCRIPT LOAD. */
+ * MULTI and EXEC. Redis before version 7 logs SCRIPT LOAD. PFDEBUG changes only encodings. */
 static bool is_passed(struct bytes name)
 {
     return bytes_is(name, "multi") || bytes_is(name, "exec") || bytes_is(name, "ping") ||
-           bytes_is(name, "script");
+           bytes_is(name, "script") || bytes_is(name, "pfdebug");
 }
 
 static struct {

@@ -242,8 +242,8 @@ static bool plan_step(struct stream_reader *r, struct resp_request c, struct ste
         if (c.argc == 2 && c.argv[1].len >= sizeof RECORD_PREFIX &&
             memcmp(c.argv[1].data, RECORD_PREFIX, sizeof RECORD_PREFIX - 1) == 0)
             s->kind = STEP_RECORD;
-        /* Skip SCRIPT, which Redis sends before version 7. The scripts' effects follow anyway. */
-    } else if (!bytes_is(name, "script")) {
+        /* Skip SCRIPT, which Redis sends before version 7. The scripts' effects follow anyway. PFDEBUG changes only encodings. */
+    } else if (!bytes_is(name, "script") && !bytes_is(name, "pfdebug")) {
         s->kind = STEP_REQUEST;
         s->now_ms = import_time_of(&s->rq);
     }
