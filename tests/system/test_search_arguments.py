@@ -236,10 +236,12 @@ def test_functions_of_rows(c):
     assert set(column(c, "APPLY split(@f) AS p GROUPBY 1 @p", "p")) == {b"running moons run", b"a moon", None}
 
 
-def test_a_cursor_ends_with_its_last_row(c):
+def test_a_cursor_ends_with_the_first_page_that_is_not_full(c):
     make(c, "NUMERIC", *range(4))
     page, cursor = c.call("FT.AGGREGATE", "i", "*", "WITHCURSOR", "COUNT", 4)
-    assert (len(page), cursor) == (5, 0)
+    assert len(page) == 5
+    page, cursor = c.call("FT.CURSOR", "READ", "i", cursor)
+    assert (page[1:], cursor) == ([], 0)
     cursor = c.call("FT.AGGREGATE", "i", "*", "WITHCURSOR", "COUNT", 1)[1]
     c.call("FT.DROPINDEX", "i")
     assert "dropped while the cursor was idle" in refusal(c, "FT.CURSOR", "READ", "i", cursor)
