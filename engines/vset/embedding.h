@@ -5,7 +5,7 @@
 #include "shard/base/arena.h"
 #include "shard/base/bytes.h"
 
-#define VSET_DIM_MAX 32768u
+#define VSET_DIM_MAX 65536u
 #define VSET_M_MIN 4
 #define VSET_M_MAX 4096
 #define VSET_EF_MAX 1000000

@@ -117,8 +117,8 @@ def test_limits(c):
     for says, *command in [
         ("finite", "VADD", "new", "FP32", struct.pack("<2f", 1, math.nan), "a"),
         ("finite", "VADD", "new", "VALUES", 1, "1e300", "a"),
-        ("32768", "VADD", "new", "FP32", bytes(4 * 32769), "a"),
-        ("32768", "VADD", "new", "REDUCE", 2**40, "VALUES", 1, 1, "a"),
+        ("65536", "VADD", "new", "FP32", bytes(4 * 65537), "a"),
+        ("65536", "VADD", "new", "REDUCE", 2**40, "VALUES", 1, 1, "a"),
         ("65536", "VSIM", "k", "ELE", 0, "FILTER", "1" * 65537),
         ("below", "VRANDMEMBER", "k", -2**63),
         ("start", "VRANGE", "k", "a", "+"),
