@@ -226,6 +226,10 @@ static void add_float(struct increx *o, long double delta, long double low, long
         reply_error(x->reply, ERR_NOT_FLOAT);
         return;
     }
+    if (isinf(old)) {
+        reply_error(x->reply, "ERR value cannot be Infinity");
+        return;
+    }
     long double value = old + delta;
     if ((isinf(value) || value < low || value > high) && !o->saturates) {
         reply_floats(x, old, 0);
