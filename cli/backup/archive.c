@@ -94,7 +94,8 @@ enum cli_exit archive_resume(struct archive *a)
 struct follower { /* one part, in one round */
     struct source source;
     struct part *known, now;
-    int64_t until_us;
+    int64_t had_us,
+        until_us; /* The part's end before this round, and how far its node can take it. */
     bool reads, is_current,
         is_broken; /* It has frames to read; up to now; its WAL cannot continue the part. */
 };
@@ -163,8 +164,10 @@ static void ask(struct follower *f, struct sources *sources)
 {
     struct member *m = f->source.member = member_of(sources, f->known->node);
     f->now = (struct part){.log.tag = MEM_CONN, .slots.tag = MEM_CONN, .clock.tag = MEM_CONN};
+    f->had_us = f->known->until_us;
     f->is_broken = f->known->from_replica;
     if (m == NULL || f->is_broken || m->peer == NULL || m->peer->failure != CLI_OK) return;
+    if (source_is_loading(m->peer)) return;
     source_hold(sources, &f->source, SOURCE_LEASE_S, f->known);
     source_ask(sources, &f->source, f->known->until_us, &f->now);
     if (m->peer->failure != CLI_OK) return;
@@ -265,12 +268,9 @@ static const struct follower *follower_of(const struct buf *followers, const cha
 
 static bool serves(const struct member *m, const struct manifest *states)
 {
-    EACH_IN (const struct part, p, &states->parts) {
-        if (strcmp(p->node, m->id) == 0 && !p->from_replica &&
-            claims_serve(claims_line(&p->slots, INT64_MAX)))
-            return true;
-    }
-    return m->slots > 0;
+    const struct part *p = manifest_part_of(states, m->id);
+    return m->slots > 0 ||
+           (p != NULL && !p->from_replica && claims_serve(claims_line(&p->slots, INT64_MAX)));
 }
 
 /* Sets *until_us to the earliest end of the parts that are current. */
@@ -332,6 +332,16 @@ static bool read_frames(struct archive *a, struct sources *sources, struct buf *
     return true;
 }
 
+static void free_followers(struct buf *followers)
+{
+    EACH_IN (struct follower, f, followers) {
+        buf_free(&f->now.log);
+        buf_free(&f->now.slots);
+        buf_free(&f->now.clock);
+    }
+    buf_free(followers);
+}
+
 enum round archive_round(struct archive *a, struct sources *sources, const struct manifest *states,
                          bool must_write)
 {
@@ -345,6 +355,9 @@ enum round archive_round(struct archive *a, struct sources *sources, const struc
         buf_add(&followers, &f, sizeof f);
     }
     if (read_frames(a, sources, &followers, &has_news)) {
+        EACH_IN (const struct follower, f, &followers) {
+            has_news |= !f->is_current && f->known->until_us > f->had_us;
+        }
         has_news |= read_definitions(a, sources);
         result = judge(sources, states, &followers, &until_us);
         if (result == ROUND_WHOLE && until_us > a->tips.until_us) a->tips.until_us = until_us;
@@ -355,13 +368,31 @@ enum round archive_round(struct archive *a, struct sources *sources, const struc
             has_news || (result != ROUND_ENDS && (must_write || is_idle_piece_due(a->idle_rounds)));
         if (is_due && !write_piece(a)) result = ROUND_FAILED;
     }
-    EACH_IN (struct follower, f, &followers) {
-        buf_free(&f->now.log);
-        buf_free(&f->now.slots);
-        buf_free(&f->now.clock);
-    }
-    buf_free(&followers);
+    free_followers(&followers);
     return result;
+}
+
+enum round archive_tails(struct archive *a, struct sources *sources,
+                         const struct manifest *successor)
+{
+    struct buf followers = {.tag = MEM_CONN};
+    bool has_news = false, waits = false;
+    EACH_IN (struct part, p, &a->tips.parts) {
+        struct follower f = {.known = p};
+        if (manifest_part_of(successor, p->node) != NULL || member_of(sources, p->node) == NULL)
+            continue;
+        ask(&f, sources);
+        f.reads &= f.is_broken; /* A node that is a primary again belongs to a later archive. */
+        buf_add(&followers, &f, sizeof f);
+    }
+    bool ok = read_frames(a, sources, &followers, &has_news);
+    EACH_IN (const struct follower, f, &followers) {
+        has_news |= f->until_us > f->had_us && f->until_us == f->known->until_us;
+        waits |= !f->is_broken || f->until_us > f->known->until_us;
+    }
+    ok = ok && (!has_news || write_piece(a));
+    free_followers(&followers);
+    return !ok ? ROUND_FAILED : waits ? ROUND_WAITS : ROUND_ENDS;
 }
 
 int64_t archive_find_gap(const struct manifest *before, const struct manifest *after)

@@ -31,6 +31,9 @@ enum round {
  * `must_write`. */
 enum round archive_round(struct archive *a, struct sources *sources, const struct manifest *states,
                          bool must_write);
+/* For an archive that a new backup has succeeded: adds what former primaries still have. ROUND_WAITS: one cannot be read yet. */
+enum round archive_tails(struct archive *a, struct sources *sources,
+                         const struct manifest *successor);
 /* Returns the first moment behind the end of `before` that neither it nor the backup of `after` can restore, or 0. */
 int64_t archive_find_gap(const struct manifest *before, const struct manifest *after);
 

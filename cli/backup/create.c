@@ -150,11 +150,7 @@ static bool mark_in_pause(struct creating *c, struct stand_in *stand_ins, struct
 
 static const struct part *held_part(const struct creating *c, const struct member *m)
 {
-    if (c->options->held == NULL) return NULL;
-    EACH_IN (const struct part, p, &c->options->held->parts) {
-        if (strcmp(p->node, m->id) == 0) return p;
-    }
-    return NULL;
+    return c->options->held != NULL ? manifest_part_of(c->options->held, m->id) : NULL;
 }
 
 /* A checkpoint that was written since the archive's last piece would leave a gap, so the backup begins with the one before it. */

@@ -44,6 +44,14 @@ struct part *manifest_add_part(struct manifest *m)
     return manifest_part(m, COUNT_IN(struct part, &m->parts) - 1);
 }
 
+const struct part *manifest_part_of(const struct manifest *m, const char *node)
+{
+    EACH_IN (const struct part, p, &m->parts) {
+        if (strcmp(p->node, node) == 0) return p;
+    }
+    return NULL;
+}
+
 /* ---- writing */
 
 static void add_lines(struct buf *out, const char *word, const struct buf *lines)

@@ -48,6 +48,7 @@ static inline struct part *manifest_part(const struct manifest *m, size_t i)
 {
     return (struct part *)(void *)m->parts.data + i;
 }
+const struct part *manifest_part_of(const struct manifest *m, const char *node); /* or NULL */
 void manifest_format(const struct manifest *m, struct buf *out);
 /* Takes a manifest off the start of *text. Returns NULL, or what is wrong. */
 const char *manifest_parse(struct bytes *text, struct manifest *out);

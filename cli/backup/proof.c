@@ -72,7 +72,7 @@ static bool have_same_ends(const struct resp_value *a, const struct resp_value *
 /* The commands leave together, so writes wait only for a few milliseconds. Returns false if something was written all the same. */
 static bool take_sample(struct peer *node, struct sample *s)
 {
-    const struct bytes state[] = {BYTES_LIT("BACKUP.STATE"), BYTES_LIT("9000000000000000000")};
+    const struct bytes state[] = {BYTES_LIT("BACKUP.STATE"), BYTES_LIT(SINCE_NOW)};
     peer_forget(node);
     s->memory_bytes =
         (uint64_t)fields_number(PEER_TRY(node, "INFO", "memory")->text, "used_memory");

@@ -12,14 +12,22 @@
 
 #define RETRY_S_MAX 30.0
 #define WATCH_S 0.1
-#define LOOK_S 3600.0 /* The store is searched for other backups at least so often. */
+#define GAP_PATIENCE_S 10.0 /* A node that only restarts is back by then, and closes the gap. */
+#define LOOK_S 3600.0       /* The store is searched for other backups at least so often. */
 
+/* An archive that ends before its successor begins, while a former primary that has the WAL between may still come back. */
+struct former {
+    struct archive archive;
+    struct manifest successor;
+    double since_s;
+    bool was_told;
+};
 struct runner {
     const struct schedule *schedule;
     struct peer *node;
     struct archive archive;
     struct sources sources;
-    struct buf seeds;
+    struct buf seeds, formers;
     uint64_t token; /* The archive's leases have it, and those of `held` the next two. */
     /* The members' WALs as they were in two rounds. `good` is that of the last whole round. */
     struct manifest held[2];
@@ -30,6 +38,68 @@ struct runner {
     bool must_resume, has_said_wait;
     struct proof proof;
 };
+
+/* ---- gaps */
+
+static void tell_gap(struct runner *r, struct former *f, int64_t gap_us)
+{
+    if (f->was_told || gap_us == 0) return;
+    f->was_told = true;
+    fprintf(stderr, "THE ARCHIVE HAS A GAP: moments between %s and %s may not be restorable\n",
+            time_text_of(gap_us).text, time_text_of(f->successor.until_us).text);
+    sources_note_event(&r->sources, "GAP");
+}
+
+static bool is_kept(const struct repository *repository, const char *name)
+{
+    EACH_IN (const struct backup, b, &repository->backups) {
+        if (b->kind == BACKUP_WHOLE && strcmp(b->name, name) == 0) return true;
+    }
+    return false;
+}
+
+static void close_gaps(struct runner *r, bool is_last)
+{
+    struct former *kept = (void *)r->formers.data;
+    EACH_IN (struct former, f, &r->formers) {
+        bool is_there = is_kept(r->archive.repository, f->archive.name);
+        bool waits =
+            is_there && archive_tails(&f->archive, &r->sources, &f->successor) == ROUND_WAITS;
+        int64_t gap_us = is_there ? archive_find_gap(&f->archive.tips, &f->successor) : 0;
+        waits &= gap_us != 0 && !is_last && cli_now_s() < f->since_s + SOURCE_LEASE_S;
+        if (!waits || cli_now_s() > f->since_s + GAP_PATIENCE_S) tell_gap(r, f, gap_us);
+        if (is_there && gap_us == 0 && f->was_told)
+            fprintf(stderr, "the gap before %s is closed\n",
+                    time_text_of(f->successor.until_us).text);
+        if (waits) {
+            *kept++ = *f;
+        } else {
+            archive_free(&f->archive);
+            manifest_free(&f->successor);
+        }
+    }
+    r->formers.len = (size_t)((uint8_t *)kept - r->formers.data);
+}
+
+/* Takes over `before`, and keeps it if the new backup does not reach back to its end. */
+static void note_succession(struct runner *r, struct archive *before)
+{
+    struct former f = {.archive = *before, .since_s = cli_now_s()};
+    const struct manifest *after = &r->archive.tips;
+    manifest_init(&f.successor);
+    before->file.len = 0;
+    manifest_format(after, &before->file);
+    f.archive.file = before->file;
+    struct bytes text = buf_bytes(&before->file);
+    if (before->name[0] != 0 && before->tips.era == after->era &&
+        archive_find_gap(&before->tips, after) != 0 &&
+        manifest_parse(&text, &f.successor) == NULL) {
+        buf_add(&r->formers, &f, sizeof f);
+    } else {
+        archive_free(&f.archive);
+        manifest_free(&f.successor);
+    }
+}
 
 /* ---- a round */
 
@@ -42,8 +112,10 @@ static int64_t hold_members(struct runner *r, uint32_t which)
     EACH_MEMBER (m, &r->sources.members) {
         struct source s = {.member = m};
         if (m->failed || member_peer(m)->failure != CLI_OK) continue;
-        if (m->primary_id[0] != 0 &&
-            PEER_TRY(m->peer, "BACKUP.STATE", "9000000000000000000")->type == RESP_ERROR)
+        bool has_slots =
+            m->primary_id[0] == 0 && m->slots > 0; /* Only then is it a failure to keep no WAL. */
+        if (has_slots ? source_is_loading(m->peer)
+                      : PEER_TRY(m->peer, "BACKUP.STATE", SINCE_NOW)->type == RESP_ERROR)
             continue;
         source_hold(&leasing, &s, 0, NULL);
         source_hold(&leasing, &s, SOURCE_LEASE_S, NULL);
@@ -60,13 +132,9 @@ static int64_t hold_members(struct runner *r, uint32_t which)
 static enum round look_for_others(struct runner *r, int64_t backups)
 {
     struct repository *repository = r->archive.repository;
-    bool is_there = false;
     if (backups == r->backups && cli_now_s() < r->looked_s + LOOK_S) return ROUND_WHOLE;
     if (repository_read(repository) != CLI_OK) return ROUND_FAILED;
-    EACH_IN (const struct backup, b, &repository->backups) {
-        is_there |= b->kind == BACKUP_WHOLE && strcmp(b->name, r->archive.name) == 0;
-    }
-    if (!is_there) return ROUND_ENDS;
+    if (!is_kept(repository, r->archive.name)) return ROUND_ENDS;
     if (strcmp(repository_newest(repository)->name, r->archive.name) != 0) return ROUND_WAITS;
     r->backups = backups;
     r->looked_s = cli_now_s();
@@ -116,19 +184,6 @@ static enum round archive(struct runner *r, bool is_last)
 
 /* ---- the next backup */
 
-static void tell_gap(struct runner *r, const struct manifest *before)
-{
-    const struct manifest *after = &r->archive.tips;
-    int64_t gap_us =
-        before->parts.len > 0 && before->era == after->era ? archive_find_gap(before, after) : 0;
-    if (gap_us == 0) return;
-    fprintf(stderr, "THE ARCHIVE HAS A GAP: moments between %s and %s may not be restorable\n",
-            time_text_of(gap_us).text, time_text_of(after->until_us).text);
-    sources_open(&r->sources, r->node, r->token, r->epoch_us);
-    sources_note_event(&r->sources, "GAP");
-    sources_close(&r->sources);
-}
-
 static enum cli_exit begin_backup(struct runner *r)
 {
     const struct schedule *s = r->schedule;
@@ -143,13 +198,12 @@ static enum cli_exit begin_backup(struct runner *r)
     (void)fflush(stdout);
     if (code == CLI_NOT_FOUND) manifest_free(&r->held[r->good]); /* What it names is gone. */
     if (code != CLI_OK) return code;
-    struct manifest before = r->archive.tips;
-    manifest_init(&r->archive.tips);
+    struct archive before = r->archive;
+    archive_init(&r->archive, repository);
     r->epoch_us = r->next_epoch_us;
     code = archive_resume(&r->archive);
     r->must_resume = code != CLI_OK;
-    if (code == CLI_OK) tell_gap(r, &before);
-    manifest_free(&before);
+    note_succession(r, &before);
     /* A failure has been reported. A trial restore may be reading the backup before this one. */
     if (code == CLI_OK && (s->keep.seconds > 0 || s->keep.count > 0)) {
         proof_stop(&r->proof);
@@ -182,6 +236,7 @@ static enum cli_exit turn(struct runner *r, bool is_last)
                         : r->archive.name[0] != 0 ? archive(r, is_last)
                                                   : ROUND_ENDS;
     if (result == ROUND_ENDS && r->held[r->good].parts.len == 0) (void)hold_members(r, r->good);
+    if (code == CLI_OK && r->formers.len > 0) close_gaps(r, is_last);
     sources_close(&r->sources);
     r->must_resume = result == ROUND_FAILED;
     if (result != ROUND_ENDS) return result == ROUND_WHOLE ? CLI_OK : CLI_FAILED;
@@ -209,11 +264,12 @@ enum cli_exit backup_run(struct repository *repository, struct peer *node, const
     struct runner r = {.schedule = s,
                        .node = node,
                        .seeds.tag = MEM_CONN,
+                       .formers.tag = MEM_CONN,
                        .token = (xxh3(bytes_of(repository->store.root)) >> 2) | 1,
                        .must_resume = true,
                        .looked_s = cli_now_s()};
     const struct target given = node->target;
-    double pause_s = s->interval_s;
+    double retry_s = WATCH_S;
     archive_init(&r.archive, repository);
     manifest_init(&r.held[0]);
     manifest_init(&r.held[1]);
@@ -221,11 +277,11 @@ enum cli_exit backup_run(struct repository *repository, struct peer *node, const
     cli_catch_stop();
     enum cli_exit code = turn(&r, false);
     for (bool stops = code != CLI_OK && !r.has_said_wait; !stops;) {
-        /* While a primary is lost the cluster is watched closely, because its successor's WAL is the only copy of its last writes. */
-        if (code == CLI_OK || r.has_said_wait)
-            pause_s = code != CLI_OK && s->interval_s > 1 ? 1 : s->interval_s;
-        wait_for(&r, pause_s);
-        if (pause_s < RETRY_S_MAX) pause_s *= 1.25;
+        /* After a failure the pause begins short, because the next fault of a node may take what was not read. */
+        bool is_calm = code == CLI_OK && r.formers.len == 0;
+        double longest_s = r.has_said_wait || code == CLI_OK ? s->interval_s : RETRY_S_MAX;
+        retry_s = is_calm ? WATCH_S : retry_s * 1.25 < longest_s ? retry_s * 1.25 : longest_s;
+        wait_for(&r, is_calm ? s->interval_s : retry_s);
         stops = atomic_exchange(&cli_interrupted, false); /* One more piece is written then. */
         code = seeds_connect(&r.seeds, node, &given) ? turn(&r, stops) : peer_check(node);
     }
@@ -234,6 +290,11 @@ enum cli_exit backup_run(struct repository *repository, struct peer *node, const
     archive_free(&r.archive);
     manifest_free(&r.held[0]);
     manifest_free(&r.held[1]);
+    EACH_IN (struct former, f, &r.formers) {
+        archive_free(&f->archive);
+        manifest_free(&f->successor);
+    }
+    buf_free(&r.formers);
     buf_free(&r.seeds);
     return code;
 }

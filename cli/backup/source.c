@@ -144,6 +144,13 @@ static void replace(struct buf *b, struct bytes text)
     buf_add_bytes(b, text);
 }
 
+bool source_is_loading(struct peer *node)
+{
+    const struct resp_value *state = PEER_TRY(node, "BACKUP.STATE", SINCE_NOW);
+    struct bytes error = state->text;
+    return state->type == RESP_ERROR && fields_skip(&error, "LOADING");
+}
+
 /* Restates the node's lines by the agreed time. A node of 0.1.0 has none. */
 static void take_clock(const struct sources *list, struct source *s, const struct resp_value *state,
                        int64_t asked_us, struct part *part)
@@ -300,9 +307,8 @@ void seeds_remember(struct buf *seeds, const struct members *members)
 
 static bool knows_its_cluster(struct peer *p)
 {
-    return !bytes_is(fields_text(PEER_TRY(p, "CLUSTER", "INFO")->text, "cluster_known_nodes"),
-                     "1") &&
-           p->failure == CLI_OK;
+    return fields_number(PEER_TRY(p, "CLUSTER", "INFO")->text, "cluster_known_nodes") > 1 &&
+           !source_is_loading(p);
 }
 
 /* The address that was given comes first: it may be a name that follows the cluster. It may also be a node that has left. */

@@ -10,6 +10,8 @@
 
 #define SOURCE_LEASE_S 600u /* A node keeps its log so long for a reader that is silent. */
 
+#define SINCE_NOW "9000000000000000000" /* For BACKUP.STATE: only the present is of interest. */
+
 struct source {
     struct member *member;
     /* By the last source_ask(). Texts lie in the connection's memory until the next call with it. */
@@ -47,6 +49,8 @@ const struct peer *sources_failed(const struct sources *list); /* or NULL */
 /* Takes or renews the lease; 0 ends it. `part` NULL keeps what it has kept; else the log behind the part's segments. */
 void source_hold(const struct sources *list, struct source *s, uint32_t seconds,
                  const struct part *part);
+/* Returns true if the node loads, copies its primary or has not heard from its cluster. That is no failure of the connection. */
+bool source_is_loading(struct peer *node);
 /* Sets all of *part but its segments. */
 void source_ask(const struct sources *list, struct source *s, int64_t since_us, struct part *part);
 /* Reads frames of a range from seen->end on and checks them, until `out` has bytes_max. Returns whether there may be more. */

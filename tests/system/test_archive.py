@@ -14,6 +14,7 @@ from moonlib.contents import contents
 from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, call, ctl, done, everything, now
 from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
 from moonlib.psync import info
+from moonlib.released import LEVEL_2, released_binary
 from moonlib.resp import ReplyError
 from moonlib.server import ROOT, start_moon
 from test_cdc_cluster import checkpoint
@@ -153,6 +154,29 @@ def test_the_last_moments_of_a_lost_primary_come_from_its_successor(tmp_path):
             assert "GAP" not in run.said()
         restore(tmp_path / "b", target, "--at", moment)
         assert call(target, "MGET", *"abcd") == [b"1"] * 4
+
+
+def test_a_former_primary_that_comes_back_closes_the_gap(tmp_path):
+    """Its successor has restarted after the moment, and so knows nothing of that time."""
+    with start_cluster(1, 1, **OPTIONS) as cluster, start_moon() as target:
+        seed = cluster.add()
+        primary, replica = in_sync(cluster.nodes[:2])
+        with running(tmp_path, seed) as run:
+            await_archive(tmp_path / "b", now())
+            run.process.send_signal(signal.SIGSTOP)
+            replica.kill()
+            primary.call("SET", "k", "then")
+            moment = now()
+            primary.call("SET", "k", "later")
+            hand_over(in_sync([primary, replica.start()])[1])
+            in_sync([primary, replica])
+            primary.kill()
+            run.process.send_signal(signal.SIGCONT)
+            await_archive(tmp_path / "b", now())
+            assert ctl("restore", tmp_path / "b", "--at", moment, "-p", target.port)[0] == 5
+            primary.start()
+            soon(lambda: ctl("restore", tmp_path / "b", "--at", moment, "-p", target.port)[0] == 0)
+        assert call(target, "GET", "k") == b"then"
 
 
 def test_a_gap_is_told_at_once_and_refused(tmp_path):
@@ -313,3 +337,22 @@ def test_a_repository_is_read_and_continued(fixture, tmp_path):
             assert run.stop() == 0
         assert value_at(tmp_path / "b", other) == b"continued" and len(listed(tmp_path / "b")) == 2
         assert [create(tmp_path / "b", node, "--keep-last", 1)] == glob.glob(f"{tmp_path}/b/*")
+
+
+@pytest.mark.full
+def test_a_cluster_of_the_last_release_is_archived_and_restored_into(tmp_path):
+    with start_cluster(2, 1, binary=released_binary(LEVEL_2), **OPTIONS) as cluster, Anywhere(cluster.nodes) as c:
+        groups, moments = [in_sync(members) for members in groups_of(cluster)], []
+        with running(tmp_path, cluster.nodes[0]) as run:
+            for i in range(2):
+                await_archive(tmp_path / "b", now())
+                for key in "abcd":
+                    c.call("SET", key, i)
+                moments.append(now())
+                await_archive(tmp_path / "b", moments[-1])
+                hand_over(in_sync(groups[0])[1])
+            await_archive(tmp_path / "b", now())
+            assert run.stop() == 0
+        for i, moment in enumerate(moments):
+            restore(tmp_path / "b", cluster.nodes[0], "--at", moment, "--replace")
+            assert [c.call("GET", key) for key in "abcd"] == [b"%d" % i] * 4
