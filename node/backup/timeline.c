@@ -6,11 +6,13 @@
  * timeline is kept only in memory, so it goes back at most to the start of the process. */
 #include "node/backup/backup.h"
 #include "node/cluster/cluster.h"
+#include "node/cluster/group.h"
 #include "node/persistence/notes.h"
 #include "node/replication/group/flow.h"
 #include "shard/base/steady.h"
 
 #define ENTRIES_MAX 1024u
+#define SETTING_MS 100u /* The lease's length is read this often, because that takes a lock. */
 
 struct entry {
     int64_t us;
@@ -122,9 +124,13 @@ static void note_map(const struct worker *w)
 static void follow_role(struct worker *w)
 {
     static bool was_behind;
-    static uint64_t copies_seen;
-    bool copying, replica = role_is_replica(),
-                  is_current = flow_is_current(reactor_mono_ms(&w->shard.reactor));
+    static uint64_t copies_seen, lease_ms, read_ms;
+    uint64_t now_ms = reactor_mono_ms(&w->shard.reactor);
+    if (now_ms >= read_ms + SETTING_MS) {
+        lease_ms = cluster_group_settings_copy().lease_ms;
+        read_ms = now_ms;
+    }
+    bool copying, replica = role_is_replica(), is_current = flow_is_current(now_ms, lease_ms);
     uint64_t copies = flow_copies(&copying);
     bool behind = copying || (replica && !is_current);
     if (copying)

@@ -64,7 +64,7 @@ bool flow_has_all_until(uint64_t mono_ms);
 
 /* Returns true if this node's data is its group's at this moment: it holds the primary's lease, or has everything that its primary
  * had written a moment ago. Call it on worker 0. */
-bool flow_is_current(uint64_t now_ms);
+bool flow_is_current(uint64_t now_ms, uint64_t lease_ms);
 
 /* ---- Functions for change data capture, which logs position markers (node/cdc/ticker.h). */
 
