@@ -21,7 +21,7 @@ int64_t rule_newest(const struct series *s, const struct rule_state *r)
     return r->is_open ? r->open : bucket_of(r->buckets, series_last(s)->time);
 }
 
-/* Computes the newest bucket from the samples that the series has in it. A bucket that was closed never opens again. */
+/* Computes the newest bucket from the samples that the series has in it. It does not open a closed bucket again. */
 static void recompute_newest(const struct series *s, struct rule_state *r)
 {
     struct cursor c UNINITIALIZED;
@@ -29,6 +29,12 @@ static void recompute_newest(const struct series *s, struct rule_state *r)
     r->is_open = true;
     cursor_open(&c, s, NULL);
     summarize(&c, r, r->open, &r->summary);
+}
+
+void rule_reopen(const struct series *s, struct rule_state *r)
+{
+    *r = (struct rule_state){.buckets = r->buckets, .aggregator = r->aggregator};
+    if (s->chunks_count > 0) recompute_newest(s, r);
 }
 
 static void follow_append(struct rule_state *r, struct sample sample, const struct sample *previous)

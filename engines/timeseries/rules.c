@@ -9,7 +9,7 @@
 
 #define ERR_NO_MEMORY                                                                              \
     "OOM out of memory: the allocator refused to store this change of a time series"
-#define WRITES_FOR_A_RULE 5u /* a removal, and the buckets at and beside both of its ends */
+#define WRITES_FOR_A_RULE 8u /* a removal, a reopening, and the buckets at and beside both ends */
 
 /* ---- one key */
 
@@ -324,6 +324,18 @@ const char *rules_put(struct exec *x, struct bytes key, const struct series *s,
     return c.error;
 }
 
+/* When the samples of the open bucket are gone, Redis opens the one before, which leaves the destination until it closes again. */
+static void reopen_as_redis(struct compaction *c, struct bytes key, uint32_t i)
+{
+    struct rule_state state = *c->rule;
+    rule_reopen(c->source, &state);
+    if (!c->rule->is_open || (state.is_open && state.open == c->rule->open)) return;
+    const char *error = series_change(c->x, key, SERIES_SAVED_RULE, PAYLOAD(state),
+                                      c->source->rules[i].destination, NULL);
+    if (error != NULL) c->error = error;
+    if (state.is_open) remove_samples(c, state.open, state.open);
+}
+
 /* The range is that of the samples which go. */
 const char *rules_remove(struct exec *x, struct bytes key, const struct series *s, int64_t from,
                          int64_t to)
@@ -342,6 +354,7 @@ const char *rules_remove(struct exec *x, struct bytes key, const struct series *
     for (uint32_t i = 0; i < s->rules_count; i++) {
         if (!begin_compaction(&c, key, i)) continue;
         remove_samples(&c, bucket_of(c.rule->buckets, from), to);
+        if (exec_is_foreign(x)) reopen_as_redis(&c, key, i);
         rewrite_around(&c, from, to);
     }
     return c.error;

@@ -207,6 +207,8 @@ void rules_follow_put(struct series *s, struct sample sample, const struct sampl
 /* The start of the first bucket that is not closed. The series is not empty, or the rule is open. */
 int64_t rule_newest(const struct series *s, const struct rule_state *r);
 void rules_follow_removal(struct series *s, int64_t to);
+/* Opens the bucket of the series' newest sample, or none if there is no sample. */
+void rule_reopen(const struct series *s, struct rule_state *r);
 /* What the rule writes for its open bucket if `next` closes it; with NULL, what that has come to so far. False: nothing. */
 bool rule_result(const struct rule_state *r, const struct sample *next, struct sample *out);
 /* The same for a closed bucket, from the samples of the series. */

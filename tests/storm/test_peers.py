@@ -25,7 +25,6 @@ MOON = {"shards": 2, "args": ["--enable-debug-command", "yes"]}
 LEFT_OUT = {
     "bf.loadchunk": "a chunk of another filter ends Redis", "cf.loadchunk": "a chunk of another filter ends Redis",
     "zremrangebylex": "it is undefined for members with several scores",
-    "ts.del": "Redis opens a closed bucket again, and drops it from the destination until it closes once more",
 }
 
 
