@@ -8,6 +8,7 @@
 #include "engines/search/text/words.h"
 
 #define MATCHED_TERMS_MAX 100u /* as in RediSearch */
+#define DEAR_STEPS 32u         /* With so many, one row can take milliseconds. */
 
 struct making {
     struct engine_state *e;
@@ -411,6 +412,9 @@ static bool begin(struct making *m, const struct engine_answer *answer, uint64_t
     if (!match_open(m->e->host, m->ix, &a->query, counts, &m->match, &m->why)) return false;
     m->awaited = (struct awaited){.ix = m->ix, .take = on_match, .reads = reads_document, .ctx = m};
     if (m->groups != NULL) plan_shortcut(m, shared);
+    uint32_t steps = 0;
+    for (const struct step *s = a->steps; s != shared; s = s->next)
+        if (++steps == DEAR_STEPS) match_expect_dear(m->match);
     match_set_timeout(m->match, a->find.timeout_ms);
     guard_set_timeout(&m->guard, a->find.timeout_ms);
     const struct column *by =

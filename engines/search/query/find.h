@@ -99,6 +99,8 @@ typedef void match_each(void *ctx, const struct doc *doc, double score, double d
 /* Offers the matches among 64 documents from `number` on together. It returns the bits of those that it leaves to match_each. */
 typedef uint64_t match_many(void *ctx, uint32_t number, uint64_t bits);
 void match_offer_together(struct match *m, match_many *many, void *ctx);
+/* The caller's work for each document is long, so the clock is read after every few. */
+void match_expect_dear(struct match *m);
 bool match_step(struct match *m, uint64_t until, match_each *each, void *ctx);
 /* Expands the patterns, which match_step() also does first. True: call again. */
 bool match_prepare(struct match *m, uint64_t until);

@@ -20,7 +20,7 @@
 #include "shard/types/hash.h"
 
 #define TOLD_AT_ONCE 32u /* documents between two looks at the clock */
-#define DEAR_AT_ONCE 8u  /* The same, once a slice has lasted so much too long. */
+#define DEAR_AT_ONCE 4u  /* The same, once a slice has lasted so much too long. */
 #define OVERSHOOT_NS 100000u
 #define AWAITED_MAX 128u  /* documents that are read from the disk together */
 #define COMPARING_US 500u /* Positions are compared so long for each evaluation of a window. */
@@ -847,6 +847,11 @@ static bool do_windows(struct match *m, const struct visit *v, uint64_t until)
         }
         if (m->too_costly || tell_window(m, v, until) || slice_over(until)) return true;
     }
+}
+
+void match_expect_dear(struct match *m)
+{
+    m->is_dear = true;
 }
 
 void match_offer_together(struct match *m, match_many *many, void *ctx)
