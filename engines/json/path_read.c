@@ -156,8 +156,9 @@ static struct json_segment *read_selector(struct reader *r)
         r->filters++;
         s.filter = read_expr(r);
         r->filters--;
-        if (s.filter != NULL && s.filter->op == DO_COUNT)
-            return fail(r, "a comparison, since a count always exists");
+        enum json_operator op = s.filter != NULL ? s.filter->op : DO_LITERAL;
+        if (op == DO_COUNT || op == DO_LENGTH || op == DO_VALUE)
+            return fail(r, "a comparison, since even 0 and false exist");
     } else {
         bool has_index = take_integer(r, &s.index);
         if (take(r, ":")) {

@@ -26,7 +26,8 @@ static int count_work(pcre2_callout_block *at, void *arg)
     struct json_regex *r = arg;
     size_t read = at->current_position > r->position ? at->current_position - r->position : 0;
     r->position = at->current_position;
-    return json__spend(r->search, 4 + read / 8) ? 0 : PCRE2_ERROR_CALLOUT;
+    bool went_back = at->callout_flags == PCRE2_CALLOUT_BACKTRACK; /* and not to a new start */
+    return json__spend(r->search, (went_back ? 16 : 4) + read / 8) ? 0 : PCRE2_ERROR_CALLOUT;
 }
 
 static struct json_regex *compile(struct json_search *s, struct bytes pattern, bool whole)

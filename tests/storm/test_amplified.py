@@ -77,6 +77,8 @@ class Victim:
         self.client, self.present = self.tenant.client(), set()
         rules = [("TEMPORAL.RETAIN", rule[1], 0) for rule in self.client.call("TEMPORAL.RULES")]
         self.client.pipeline([*rules, ("FLUSHALL",)])
+        if rules:  # History is freed in the background, and counts toward the quota until then.
+            until(lambda: int(re.search(rb"temporal_used_memory:(\d+)", self.admin.call("INFO", "everything"))[1]) < 1 << 20)
 
     def send(self, requests):
         """The replies are read but not parsed. Returns how they begin, or None if they did not come in time."""

@@ -44,7 +44,7 @@ def test_only_a_changed_setting_forgets_the_producers(c):
 def test_paths_run_backwards_and_refuse_what_has_no_value(c):
     c.call("JSON.SET", "j", "$", '{"a":[0,1,2,3],"b":{"c":[true,null]}}')
     assert c.pipeline([("JSON.GET", "j", path) for path in ("$.a[::-1]", "$.a[-2:0:-2]", "$.a[::0]", "$ .a [1]")]) == [b"[3,2,1,0]", b"[2]", b"[]", b"[1]"]
-    for path in (r'$["\x61"]', r'$["\uD800"]', "$.a[?!match(@)]", "$.a[?count(1) == 1]", "$.a[?count(@.b)]"):
+    for path in (r'$["\x61"]', r'$["\uD800"]', "$.a[?!match(@)]", "$.a[?count(1) == 1]", "$.a[?count(@.b)]", "$[?length(@)]"):
         assert "expected" in refusal(c, "JSON.DEL", "j", path)
     assert c.call("JSON.GET", "j", "FORMAT", "EXPAND", "$.b", "$.none") == [[{b"c": [True, None]}], []]
     assert c.call("JSON.ARRPOP", "j", "FORMAT", "EXPAND1", "$.a", 1) == [1]
