@@ -11,7 +11,7 @@ from moonlib.contents import contents
 from moonlib.copies import make_engines, released_writes
 from moonlib.definitions import all_agree, library, moonctl
 from moonlib.groups import ask, groups_of, hand_over, in_sync, serving, set_mode
-from moonlib.released import LEVEL_1, released_binary
+from moonlib.released import LEVEL_1, LEVEL_2, released_binary
 from moonlib.resp import Disconnected, ReplyError, parse, to_python
 from moonlib.server import StartFailed, start_moon
 from test_checkpoint import wait_rewritten
@@ -149,6 +149,28 @@ def test_a_released_cluster_is_upgraded_under_load_goes_back_and_finishes():
         last.stop()
         with pytest.raises(StartFailed, match="feature level 3"):
             last.start(binary=old)
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("lock", ["requirepass", "aclfile"])
+def test_a_locked_cluster_of_level_2_admits_nodes_throughout_its_upgrade(lock, tmp_path):
+    users = tmp_path / "users.acl"
+    users.write_text("user default on >pw ~* &* +@all\n")
+    locked = {"args": [f"--{lock}", "pw" if lock == "requirepass" else users], "login": ("pw",)}
+    with start_cluster(primaries=3, binary=released_binary(LEVEL_2), **locked) as cluster:
+        for each in cluster.nodes[:3]:
+            each.stop()
+            each.start(binary=None)
+            cluster.wait_ok()
+            cluster.nodes.append(cluster.start_node(binary=None))
+            cluster.nodes[-1].meet(cluster.nodes[1])
+            soon(lambda: all(len(node.view()) == len(cluster.nodes) for node in cluster.nodes))
+        finished = upgrade(cluster.nodes[0], "finish", "--yes", login="pw")
+        assert finished.returncode == 0, finished.stderr
+        cluster.nodes[1].stop()
+        cluster.nodes[1].start()
+        cluster.wait_ok()
 
 
 @pytest.mark.full
