@@ -7,6 +7,7 @@
 #include "cli/hot.h"
 #include "cli/members.h"
 #include "cli/output.h"
+#include "cli/tag_rules.h"
 #include "shard/base/slot.h"
 
 #define ROWS 10u
@@ -254,6 +255,7 @@ static enum cli_exit measure(struct peer *node, double seconds, bool local)
 {
     peer_forget(node);
     struct screen s = {.members = members_read(node, local)};
+    if (s.members.cluster) tag_rules_use_for_target(node);
     s.nodes = mem_zalloc(MEM_CONN, s.members.count * sizeof *s.nodes);
     buf_init(&s.commands, MEM_CONN);
     begin_intervals(&s, seconds);

@@ -4,7 +4,6 @@
  *
  * A stream keeps its channel in `slot`. Its input cannot be paused, and need not be: the other
  * node limits the requests that a client has in flight. */
-#include "node/admin/client.h"
 #include "node/proxy/link.h"
 
 /* Above this much unsent output, the link takes no further output of the connections that have
@@ -83,6 +82,8 @@ bool carried__is_due(const struct proxy_link *l)
 
 void carried__hear(struct conn *c, struct bytes data)
 {
+    /* The client sends more only when its blocking request has been answered. */
+    if (proxy__of(c) != NULL) proxy__of(c)->peer.unblocks = false;
     c->stream.events->on_data(&c->stream, data.data, data.len);
 }
 
@@ -106,9 +107,12 @@ bool carried__take_signal(struct proxy_link *l, uint32_t channel, enum frame_typ
         return false;
     if (type == FRAME_OPEN) open_channel(l, channel);
     if (c == NULL || (c->flags & CONN_CLOSING)) return true;
-    if (type == FRAME_CLOSE)
+    if (type == FRAME_CLOSE) {
         conn__hear_end(c);
-    else
-        (void)client_unblock(c, type == FRAME_UNBLOCK_ERROR);
+        return true;
+    }
+    proxy__of(c)->peer.unblocks = true;
+    proxy__of(c)->peer.unblocks_by_error = type == FRAME_UNBLOCK_ERROR;
+    proxy__wake(proxy__of(c));
     return true;
 }

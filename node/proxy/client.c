@@ -79,6 +79,7 @@ static void go_on(struct worker *w)
         struct proxy_client *p = pw->ready;
         pw->ready = p->next_ready;
         p->ready = false;
+        if (unlikely(p->peer.unblocks) && p->conn != NULL) peer__try_unblock(p);
         upstreams__poll(p);
         jobs__advance(p);
         if (p->jobs == NULL || p->has_lingered) end_linger(p->conn);

@@ -180,7 +180,8 @@ static void retry(struct fragment *f)
 {
     assert(f->state != FRAGMENT_DONE && f->reply.len > 0);
     struct proxy_client *p = f->job->client;
-    if (p->waited_ms >= RETRY_MS_MAX || node.stopping || f->is_optional) {
+    if (p->waited_ms >= RETRY_MS_MAX || node.stopping || f->is_optional ||
+        (f->job->flags & JOB_UNBLOCKED)) {
         finish(f);
         return;
     }

@@ -23,6 +23,7 @@
  *   @SERIES request the same for a time-series query by labels
  *   @LINKS request  the same for the edges that a search follows */
 #include "node/acl/acl.h"
+#include "node/admin/client.h"
 #include "node/catalog/catalog.h"
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
@@ -74,6 +75,16 @@ bool peer__layout_held(struct call *c)
                 proxy__of(conn)->peer.layout == peer__layout(conn->worker->map);
     if (!held) reply_error(c->reply, RESEND_ERROR);
     return held;
+}
+
+void peer__try_unblock(struct proxy_client *p)
+{
+    struct conn *c = p->conn;
+    bool is_under_way = c->pends_count > 0 || conn_input(c).len > 0;
+    if (!is_under_way || client_unblock(c, p->peer.unblocks_by_error))
+        p->peer.unblocks = false;
+    else if (!timer_armed(&p->retry))
+        reactor_arm(&p->worker->shard.reactor, &p->retry, 1);
 }
 
 /* ---- @SESSION, which passes the client's user and options to the peer. */

@@ -72,7 +72,8 @@ enum job_flag {
     JOB_IN_TXN = 1 << 12,        /* Is valid only on the upstream of the client's TXN. */
     JOB_BEGINS_TXN = 1 << 13,
     JOB_COMMITS_TXN = 1 << 14,
-    JOB_FLUSHES = 1 << 15, /* If it succeeds, the indexes are dropped before the reply. */
+    JOB_FLUSHES = 1 << 15,   /* If it succeeds, the indexes are dropped before the reply. */
+    JOB_UNBLOCKED = 1 << 16, /* CLIENT UNBLOCK has ended it, so it must not block anew elsewhere. */
 };
 
 /* One forwarded request of a client. */
@@ -161,6 +162,8 @@ struct proxy_client {
     } txn;
     struct { /* Used when this connection is the far end of another node's upstream. */
         bool fenced, denied, listens;
+        /* CLIENT UNBLOCK has arrived, and the request that it is for has yet to block. */
+        bool unblocks, unblocks_by_error;
         uint64_t layout; /* The slot layout that requests require, or 0 for any. */
     } peer;
 };
@@ -241,6 +244,7 @@ void peer__init(void);
 /* Opens the peer of a plain link, taking over the socket of `bulk`. Returns true if it also took over
  * the TLS session. */
 bool peer__open(struct worker *w, const struct bus_bulk *bulk);
+void peer__try_unblock(struct proxy_client *p);
 void peer__begin(struct conn *c); /* Makes a new connection a peer. */
 /* Writes the @SESSION command that a job needs, unless *told already says the same. */
 void peer__write_session(const struct proxy_job *j, struct peer_session *told, struct buf *out);

@@ -175,6 +175,7 @@ bool upstreams__unblock(struct conn *c, struct bytes error)
     for (struct upstream *u = proxy__of(c)->upstreams; u != NULL; u = u->next) {
         if (u->sent == NULL || u->link == NULL || u->link->kind == LINK_PLAIN) continue;
         link__signal(u->link, u->channel, error.len > 0 ? FRAME_UNBLOCK_ERROR : FRAME_UNBLOCK);
+        proxy__of(c)->jobs->flags |= JOB_UNBLOCKED;
         sent = true;
     }
     return sent;

@@ -16,8 +16,9 @@ import redis
 
 from built import HERE, command
 from moonlib.cluster import SLOTS, Cluster, Node, soon, start_cluster
-from moonlib.groups import groups_of, in_sync, set_mode
-from moonlib.server import dying_with_us, start_oracle
+from moonlib.group_replication import reader
+from moonlib.groups import groups_of, in_sync, serving, set_mode
+from moonlib.server import dying_with_us, free_port, start_oracle
 from moonlib.together import until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1500)]  # they may have to build
@@ -34,7 +35,7 @@ class Writer:
     """A running program, the times of its writes, and its errors."""
 
     def __init__(self, name, port):
-        built = BUILT.get(name.removesuffix("-tuned"))
+        built = BUILT.get(name.removesuffix("-tuned").removesuffix("-sentinel"))
         argv, folder = command(*built) if built else ([sys.executable, "through_failover.py"], f"{HERE}/python")
         self.name, self.writes, self.errors = name, [], []
         self.process = subprocess.Popen(dying_with_us([*argv, port, name]), cwd=folder, stdout=subprocess.PIPE, text=True)
@@ -55,9 +56,9 @@ class Writer:
 
 
 @contextlib.contextmanager
-def writing(port):
+def writing(port, names=("redis-py", *BUILT, *TUNED)):
     with contextlib.ExitStack() as stack:
-        writers = [stack.enter_context(contextlib.closing(Writer(name, port))) for name in ("redis-py", *BUILT, *TUNED)]
+        writers = [stack.enter_context(contextlib.closing(Writer(name, port))) for name in names]
         assert not stalled(writers, 300)
         yield writers
 
@@ -168,3 +169,26 @@ def test_on_redis():
         cluster.wait_ok()
         with writing(nodes[0].port) as writers:
             list(go_through_events(writers, groups, wait_in_sync))
+
+
+@pytest.mark.parametrize("mode", ["proxy", "redirect"])
+def test_sentinel_clients(mode):
+    with start_cluster(primaries=1, shards=1, appendonly="yes", args=["--cluster-mode", mode]) as cluster:
+        group = in_sync([cluster.nodes[0], *(cluster.add(cluster.nodes[0]) for _ in range(2))])
+        set_mode(group, "sync")
+        port = free_port()
+        cluster.add(args=["--cluster-sentinel-port", port])  # This one stays up.
+        with writing(port, [f"{name}-sentinel" for name in ("redis-py", "ioredis", "go-redis", "jedis")]) as writers:
+            for event in (planned, sigterm, sigkill):
+                former, heir = in_sync(group)[:2]
+                with contextlib.contextmanager(event)(former, heir):
+                    if event is planned:
+                        assert former.connection.read_all() == b""  # The test's own connection is closed too.
+                        former.connection = former.client()
+                    assert not stalled(writers, 120), event.__name__
+                    with reader(serving(group)) as primary:
+                        soon(lambda: len([line for line in primary.call("CLIENT", "LIST").splitlines()
+                                          if b"cmd=sadd" in line and b" fd=-1 " not in line]) >= len(writers))
+        for writer in writers:
+            held = serving(group).call("SUNION", *(f"{writer.name}:{key}" for key in range(KEYS)))
+            assert set(range(len(writer.writes))) <= set(map(int, held)), writer.name

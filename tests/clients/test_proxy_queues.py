@@ -1,10 +1,14 @@
 """Job queues and other frameworks that know nothing of clusters use one node of three. Those that keep JSON also run with a cluster client."""
 import os
+import re
+import subprocess
 
 import pytest
 
 from built import command
-from moonlib.cluster import start_cluster
+from moonlib.cluster import soon, start_cluster
+from moonlib.copies import move_slots
+from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
 from moonlib.server import free_port
 from served import Served
 
@@ -35,6 +39,75 @@ def test_queue(certs, language, program, word):
     with start_cluster(primaries=3, shards=2, appendonly="yes") as cluster:
         OneAddress(cluster, certs).passes(argv, word=word, cwd=folder, env={**os.environ, "KEY_PREFIX": "{a}"})
         assert any("cmdstat_exec" in node.text("INFO", "commandstats") for node in cluster.nodes[1:])
+
+
+class Program:
+    """One side of a job queue. It prints `added N` or `done N` for each job, and is started again if it ends, as a supervisor would."""
+
+    def __init__(self, path, argv, folder):
+        self.path, self.argv, self.folder, self.process = path, argv, folder, None
+
+    def numbers(self, word):
+        if self.process is None or self.process.poll() is not None:
+            with open(self.path, "ab") as log:
+                self.process = subprocess.Popen(self.argv, cwd=self.folder, stdout=log, stderr=log)
+        return self.said(word)
+
+    def said(self, word):
+        return {int(number) for number in re.findall(rf"^{word} (\d+)$", self.path.read_text(), re.MULTILINE)}
+
+    def stop(self):
+        if self.process is not None:
+            self.process.kill()
+            self.process.wait()
+
+
+@pytest.mark.parametrize(("language", "program", "tag"), [("node", "bullmq_jobs.mjs", "bull:mail:"), ("python", "rq_jobs.py", "rq:")])
+def test_no_job_is_lost_with_tag_rules(tmp_path, language, program, tag):
+    argv, folder = command(language, program)
+    args = ["--cluster-mode", "proxy", "--cluster-initial-tag-rules", "bull:*: rq:"]
+    with start_cluster(primaries=3, replicas=1, shards=1, appendonly="yes", args=args) as cluster:
+        cluster.wait_ok()
+        groups, front = groups_of(cluster), cluster.add()
+        for group in groups:
+            set_mode(group, "sync")
+        slot = front.call("CLUSTER", "KEYSLOT", "{" + tag + "}")
+        home = groups[slot * 3 // 16384]
+        other = groups[groups.index(home) - 1]
+        adder, worker = (Program(tmp_path / role, [*argv, str(front.port), role], folder) for role in ("add", "work"))
+
+        def go_on():
+            wanted = len(worker.numbers("done")) + 20
+            soon(lambda: adder.numbers("added") and len(worker.numbers("done")) >= wanted)
+
+        try:
+            go_on()
+            hand_over(in_sync(home)[1])
+            go_on()
+            move_slots(in_sync(home)[0], in_sync(other)[0], slot, slot)
+            go_on()
+            killed = in_sync(other)[0]
+            killed.kill()
+            serving(other)
+            go_on()
+            killed.start()
+            move_slots(in_sync(other)[0], in_sync(home)[0], slot, slot)
+            go_on()
+            adder.stop()
+            # A job whose worker has lost the reply is in the queue's registers, and runs when its lock has expired.
+            soon(lambda: all(is_registered(front, tag, number) for number in adder.said("added") - worker.numbers("done")))
+            print(len(adder.said("added")), "added,", len(adder.said("added") - worker.said("done")), "await their lock")
+        finally:
+            adder.stop()
+            worker.stop()
+
+
+def is_registered(node, tag, number):
+    if tag != "rq:":
+        return False  # BullMQ's locks expire in time for this test.
+    held = {name.split(b":")[0] for queue in ("high", "low")
+            for name in node.call("ZRANGE", f"rq:wip:{queue}", 0, -1) + node.call("LRANGE", f"rq:queue:{queue}:intermediate", 0, -1)}
+    return any(node.call("HGET", b"rq:job:" + name, "description") == b"rq_jobs.job(%d)" % number for name in held)
 
 
 def test_frameworks_that_keep_documents(certs):

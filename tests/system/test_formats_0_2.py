@@ -33,3 +33,10 @@ def test_an_encrypted_raft_log(tmp_path):
     (key := tmp_path / "key").write_text(f"{7:064}\n")
     with start_moon(folder=unpack("raftlog-v2/dir.tar.gz", tmp_path / "dir"), args=["--cluster-enabled", "yes", "--encryption-key-file", key]) as node:
         until(lambda: node.client().call_raw("AUTH", "app", "pw") == b"+OK\r\n")
+
+
+def test_a_wal_with_tag_rules(tmp_path):
+    """The cluster's own files are left out, as in a backup: the manifest alone must tell where the keys are."""
+    with start_moon(shards=3, folder=unpack("journal-v4/dir.tar.gz", tmp_path / "dir"), appendonly="yes") as node, node.client() as c:
+        assert c.call("MGET", "bull:a:1", "bull:a:2", "bull:a:3", "bull:b:4", "rq:5", "other") == [None, None, None, b"3", b"5", b"6"]
+        assert c.call("DBSIZE") == 3

@@ -1,5 +1,6 @@
 """The feature level of a cluster, and the upgrade of a cluster of the last release."""
 import json
+import select
 import struct
 import threading
 import time
@@ -279,3 +280,34 @@ def test_what_old_commands_write_at_level_1_opens_in_the_previous_release():
             replace(node, old, groups)
         with serving(groups[0]).client() as c:
             assert c.call("DBSIZE") == sum(name.startswith("0/") for name in held) and c.call("STRLEN", "{a}2") == 9001
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
+def test_the_one_address_serves_through_an_upgrade_from_level_2():
+    with start_cluster(primaries=2, replicas=1, binary=released_binary(LEVEL_2), appendonly="yes", shards=2, args=["--cluster-mode", "proxy"]) as cluster:
+        groups = groups_of(cluster)
+        for group in groups:
+            set_mode(group, "sync")
+        load = Load(cluster.nodes)
+        news = [("SELECT", 1), ("MSETNX", "b", 1, "c", 1), ("CLUSTER", "TAGRULES", "ADD", "rq:"), ("CLIENT", "TRACKING", "ON")]
+        usual = [("MSET", "x", 1, "y", 2), ("WATCH", "a"), ("MULTI",), ("SET", "a", 1), ("EXEC",), ("EVAL", "return 1", 1, "a"), ("MGET", "x", "y")]
+        for node in cluster.nodes:
+            replace(node, None, groups)
+            load.goes_on()
+            for each in cluster.nodes:  # Old and new nodes forward to each other.
+                soon(lambda each=each: each.client().pipeline(usual)[-3:] == [[b"OK"], 1, [b"1", b"2"]])
+                assert all(reply.startswith(b"-") for reply in each.client().pipeline_raw(news))
+        front, listener = cluster.nodes[0].client(), cluster.nodes[3].client()
+        front.pipeline([("CONFIG", "SET", "notify-keyspace-events", "E$"), ("GET", "a"), ("GET", "b")])
+        listener.call("SUBSCRIBE", "__keyevent@1__:set")
+        assert json.loads(upgrade(cluster.nodes[0], "finish", "--yes", "-o", "json").stdout)["level"] == 3
+        soon(lambda: all(node.info()["feature_level"] == "3" for node in cluster.nodes))
+        assert front.pipeline(news) == [b"OK", 1, b"OK", b"OK"]
+        front.call("CLIENT", "TRACKING", "OFF")
+        # Connections from before the upgrade get the rest, too.
+        soon(lambda: front.call("SET", "b", 1) and select.select([listener.socket], [], [], 0.05)[0])
+        assert front.pipeline([("TXN", "BEGIN"), ("INCR", "a"), ("TXN", "COMMIT")]) == [b"OK", 1, b"OK"]
+        load.goes_on()
+        written = load.end()
+        assert cluster.nodes[1].call("EXISTS", *written) == len(written)

@@ -118,6 +118,11 @@ def test_clients_of_all_nodes(nodes):
         lines = [line for line in nodes[0].text("CLIENT", "LIST").splitlines() if "cmd=blpop" in line]
         assert len(lines) == 1 and f"id={number} " in lines[0] and "flags=b" in lines[0]
         assert nodes[0].call("CLIENT", "UNBLOCK", number, how) == 1 and waiter.read_raw().startswith(reply)
+    for _ in range(20):  # The request may still be on its way.
+        waiter.send(encode(["BLPOP", FAR, 0]))
+        while nodes[2].call("CLIENT", "UNBLOCK", number) == 0:
+            pass
+        assert waiter.read_raw() == b"*-1\r\n"
     assert "No such client" in nodes[1].error("CLIENT", "KILL", "192.0.2.1:1")
     assert nodes[1].call("CLIENT", "KILL", "ID", number) == 1 and waiter.read_all() == b""
 

@@ -5,11 +5,12 @@ import time
 import redis
 
 KEYS = 12
-cluster = redis.RedisCluster(host="127.0.0.1", port=int(sys.argv[1]))
+port, name = int(sys.argv[1]), sys.argv[2]
+cluster = redis.Sentinel([("127.0.0.1", port)]).master_for("mymaster") if name.endswith("-sentinel") else redis.RedisCluster(host="127.0.0.1", port=port)
 done = 0
 while True:
     try:
-        cluster.sadd(f"redis-py:{done % KEYS}", done)
+        cluster.sadd(f"{name}:{done % KEYS}", done)
         print("ok", done, flush=True)
         done += 1
     except (redis.RedisError, redis.exceptions.RedisClusterException) as error:

@@ -20,7 +20,12 @@ func main() {
 		options.ReadTimeout = 2 * time.Second
 		options.ClusterStateReloadInterval = 2 * time.Second
 	}
-	cluster := redis.NewClusterClient(&options)
+	var cluster redis.Cmdable
+	if strings.HasSuffix(name, "-sentinel") {
+		cluster = redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "mymaster", SentinelAddrs: options.Addrs})
+	} else {
+		cluster = redis.NewClusterClient(&options)
+	}
 	for done := 0; ; time.Sleep(20 * time.Millisecond) {
 		if err := cluster.SAdd(context.Background(), fmt.Sprint(name, ":", done%keys), done).Err(); err != nil {
 			fmt.Println("error", err)

@@ -16,6 +16,10 @@ public final class ThroughFailover {
         return redis.clients.jedis.RedisClusterClient.builder().nodes(Set.of(new HostAndPort("127.0.0.1", port))).build()::sadd;
     }
 
+    private static BiConsumer<String, String> sentinelJedis(int port) {
+        return redis.clients.jedis.RedisSentinelClient.builder().masterName("mymaster").sentinels(Set.of(new HostAndPort("127.0.0.1", port))).build()::sadd;
+    }
+
     private static BiConsumer<String, String> lettuce(int port) {
         return io.lettuce.core.cluster.RedisClusterClient.create(RedisURI.create("127.0.0.1", port)).connect().sync()::sadd;
     }
@@ -37,6 +41,7 @@ public final class ThroughFailover {
                 if (add == null) {
                     add = switch (library) {
                         case "jedis" -> jedis(port);
+                        case "jedis-sentinel" -> sentinelJedis(port);
                         case "lettuce" -> lettuce(port);
                         default -> tunedLettuce(port);
                     };
