@@ -2,7 +2,7 @@
  * ours in front of some of its own (--wrap in the Makefile): every call from one of its files to another meets them first.
  *
  *     luaO_str2num, lua_pushinteger   literals, tonumber() and all that C functions return are floats: one type of number,
- *                                     no arithmetic that wraps. Integers are left in #t only
+ *                                     no arithmetic that wraps. source51.c sees to #t
  *     luaO_tostring                   a number becomes text as %.14g, without ".0"
  *     luaL_checkinteger, -opt-        a float argument is cut, not refused
  *     fmod                            a % b is a - floor(a/b)*b: 1 % 0.1 is 0. The Makefile renames it in a copy of the archive

@@ -1,6 +1,7 @@
 /* What Lua 5.1 reads otherwise than 5.4, written so that 5.4 means the same. Lines stay where they are.
  *
  *     "\d"                    an escape that 5.1 does not know stands for its letter: "d"
+ *     #t                      is a float like every other number, so that products of lengths do not wrap: (#t+0)
  *     function (...) … arg    has a table `arg` of its arguments, unless it says `...` itself: then arg is nil
  *
  * The table is made by a nameless method of strings (lib_string.c): no script can have put another in its place. */
@@ -23,6 +24,9 @@ struct translation {
     struct buf out, inserts;
     uint32_t depth;
     struct frame frames[DEPTH_MAX];
+    const uint8_t *length_ends[DEPTH_MAX]; /* of the operands of # that are being copied */
+    uint32_t lengths;
+    bool is_unbalanced; /* Then it will not compile, and nothing looks ahead any more. */
 };
 
 static bool is_name(int c)
@@ -67,17 +71,106 @@ size_t script__long_bracket(struct bytes text)
     return text.len > 0 && text.data[0] == '[' ? long_bracket(&t, 0) : 0;
 }
 
+static size_t behind_comment(const struct translation *t, size_t at)
+{
+    size_t len = long_bracket(t, at + 2);
+    if (len > 0) return at + 2 + len;
+    while (peek(t, at) >= 0 && peek(t, at) != '\n')
+        at++;
+    return at;
+}
+
 static void comment(struct translation *t)
 {
-    size_t len = long_bracket(t, 2);
-    if (len > 0) {
-        copy(t, 2 + len);
-        return;
-    }
-    while (peek(t, len) >= 0 && peek(t, len) != '\n')
-        len++;
-    copy(t, len);
+    copy(t, behind_comment(t, 0));
 }
+
+/* ---- looking ahead for the end of the operand of # */
+
+static bool is_one_of(int c, const char *marks)
+{
+    return c > 0 && strchr(marks, c) != NULL;
+}
+
+static size_t behind_space(const struct translation *t, size_t at)
+{
+    while (true) {
+        if (peek(t, at) == '-' && peek(t, at + 1) == '-')
+            at = behind_comment(t, at);
+        else if (is_one_of(peek(t, at), " \t\n\v\f\r"))
+            at++;
+        else
+            return at;
+    }
+}
+
+static size_t behind_name(const struct translation *t, size_t at)
+{
+    while (is_name(peek(t, at)))
+        at++;
+    return at;
+}
+
+/* A string, or brackets of any kind with all that they hold, begin at `at`. */
+static size_t behind_group(struct translation *t, size_t at)
+{
+    size_t open = 0;
+    do {
+        at = behind_space(t, at);
+        int c = peek(t, at);
+        size_t len = c == '[' ? long_bracket(t, at) : 0;
+        t->is_unbalanced |= c < 0;
+        if (c == '"' || c == '\'') {
+            for (len = 1; peek(t, at + len) >= 0 && peek(t, at + len) != c; len++)
+                len += peek(t, at + len) == '\\';
+            t->is_unbalanced |= peek(t, at + len++) < 0;
+        } else if (len == 0) {
+            open = open + is_one_of(c, "([{") - is_one_of(c, ")]}");
+            len = 1;
+        }
+        at += len;
+    } while (open > 0 && !t->is_unbalanced);
+    return at;
+}
+
+/* Returns 0 if the operand is not a string, a table or a chain of names, indexes and calls. No other has a length. */
+static size_t behind_operand(struct translation *t)
+{
+    size_t at = behind_space(t, 1), end = behind_name(t, at);
+    int c = peek(t, at);
+    struct bytes name = bytes_view(t->at + at, end - at);
+    if (bytes_equal(name, BYTES_LIT("not")) || bytes_equal(name, BYTES_LIT("function"))) return 0;
+    if (name.len == 0 && !is_one_of(c, "({\"'") && (c != '[' || long_bracket(t, at) == 0)) return 0;
+    if (name.len == 0) end = behind_group(t, at);
+    while ((name.len > 0 || c == '(') && !t->is_unbalanced) {
+        at = behind_space(t, end);
+        if (is_one_of(peek(t, at), "([{\"'"))
+            end = behind_group(t, at);
+        else if (is_one_of(peek(t, at), ".:") && peek(t, at + 1) != peek(t, at))
+            end = behind_name(t, behind_space(t, at + 1));
+        else
+            break;
+    }
+    return t->is_unbalanced ? 0 : end;
+}
+
+static void length(struct translation *t)
+{
+    size_t end = t->is_unbalanced || t->lengths == DEPTH_MAX ? 0 : behind_operand(t);
+    if (end > 0) {
+        t->length_ends[t->lengths++] = t->at + end;
+        buf_add_byte(&t->out, '(');
+    }
+    copy(t, 1);
+}
+
+static void end_lengths(struct translation *t)
+{
+    for (; t->lengths > 0 && t->length_ends[t->lengths - 1] <= t->at; t->lengths--)
+        buf_add_bytes(&t->out, BYTES_LIT("+0)"));
+}
+
+/* ---- copying */
 
 static void quoted(struct translation *t)
 {
@@ -171,7 +264,7 @@ static void translate(struct translation *t)
 {
     bool is_field = false;
     int c;
-    while ((c = peek(t, 0)) >= 0) {
+    while (end_lengths(t), (c = peek(t, 0)) >= 0) {
         size_t len;
         if (c == '-' && peek(t, 1) == '-') {
             comment(t);
@@ -185,6 +278,8 @@ static void translate(struct translation *t)
             bool dots = peek(t, 2) == '.';
             if (dots) top(t)->says_dots = true;
             copy(t, dots ? 3 : 2);
+        } else if (c == '#') {
+            length(t);
         } else if (is_name(c)) {
             if (!word(t, is_field)) break;
         } else {
@@ -215,8 +310,9 @@ static void put_together(const struct translation *t, struct buf *out)
 
 struct bytes script__translate(struct bytes text, struct buf *room)
 {
-    if (text.len == 0 || (memchr(text.data, '\\', text.len) == NULL &&
-                          memmem(text.data, text.len, "arg", 3) == NULL))
+    if (text.len == 0 ||
+        (memchr(text.data, '\\', text.len) == NULL && memchr(text.data, '#', text.len) == NULL &&
+         memmem(text.data, text.len, "arg", 3) == NULL))
         return text;
     struct translation t = {.at = text.data, .end = text.data + text.len};
     buf_init(&t.out, MEM_SCRIPT);
