@@ -74,3 +74,18 @@ def test_the_padding_of_a_bit_field_counts_toward_the_quota(node):
         for offset in (2 ** 28, "#33554432"):
             with pytest.raises(ReplyError, match="quota"):
                 tenant.call("BITFIELD", "bits", "GET", "u8", 0, "SET", "u8", offset, 1)
+
+
+@pytest.mark.parametrize("operand", ["s", " t.s", "t [ 's' ]", "(s)", "s:lower()", "f'abcdefgh'", "f{1, 2, 3, 4, 5, 6, 7, #s}", "[=[abcde]]g]=]", "'abc\\'efg)'",
+                                     "--[[ ( ]] t -- )\n . s", "f(function(...) return #arg end and s)", "s:sub(#'a', #t[ [[s]] ])"])
+def test_products_of_lengths_do_not_wrap(c, operand):
+    script = f"local s = 'abcdefgh' local t, f = {{s = s}}, function(x) return x end local k = #{operand} local n = k for _ = 2, 22 do n = n * k end"
+    assert c.call("EVAL", script + " return {n == 2 ^ 66, 16 / #s, -#s, #s .. #s, #s}", 0) == [1, 2, -8, b"88", 8]
+
+
+def test_turkish_words_match_in_either_case(c):
+    c.pipeline([("FT.CREATE", "tr", "LANGUAGE", "turkish", "SCHEMA", "t", "TEXT"), ("HSET", "upper", "t", "İZMİR IŞIK KİTAPLARI"),
+                ("HSET", "lower", "t", "izmir ışık kitapları")])
+    for word in "izmir", "İzmir", "ışık", "IŞIK", "ışıklar", "kitap", "kitapları", "KİTAPLARI":
+        assert c.call("FT.SEARCH", "tr", word, "NOCONTENT")[b"total_results"] == 2, word
+    c.call("FT.DROPINDEX", "tr")

@@ -75,11 +75,12 @@ static struct language *language_new(const char *name)
 {
     static const char *const alphabets[][2] = {
         {"danish", "åø"}, {"finnish", "åäö"}, {"hungarian", "öőüű"}, {"norwegian", "åø"},
-        {"spanish", "ñ"}, {"swedish", "åäö"}, {"turkish", "çğıöşü"}};
+        {"spanish", "ñ"}, {"swedish", "åäö"}, {"turkish", "çğöşü"}};
     struct language *l = mem_alloc(MEM_ENGINE, sizeof *l);
     *l = (struct language){.name = name,
                            .stemmer = name == NULL ? NULL : sb_stemmer_new(name, NULL),
                            .own_letters = "",
+                           .is_turkish = name != NULL && strcmp(name, "turkish") == 0,
                            .stems_bare = name == NULL || strcmp(name, "english") == 0};
     for (uint32_t i = 0; name != NULL && i < COUNT_OF(alphabets); i++)
         if (strcmp(name, alphabets[i][0]) == 0) l->own_letters = alphabets[i][1];
@@ -128,9 +129,36 @@ struct term *text__sound(struct text *t, struct bytes word, bool makes)
     return key.len == 1 ? NULL : text__stem_named(t, key, makes);
 }
 
+/* Folding turns I into i, although in Turkish it is the capital of ı, and İ into i with a further dot. So each of them is spelled as
+ * the harmony of vowels has it, which the stemmer needs. The stem then has i for all. `out` has room for twice the word. */
+static struct bytes spell_turkish(struct bytes word, uint8_t *out)
+{
+    uint8_t *to = out;
+    bool is_back = false;
+    for (size_t i = word.len; i-- > 0;) /* Before the first other vowel, that one decides. */
+        if (memchr("aoue\xb6\xbc", word.data[i], 6) != NULL)
+            is_back = memchr("aou", word.data[i], 3) != NULL;
+    for (size_t i = 0; i < word.len; i++) {
+        struct bytes two = bytes_view(word.data + i, word.len - i > 1 ? 2 : 1);
+        uint8_t c = word.data[i];
+        bool is_dotless = bytes_equal(two, BYTES_LIT("ı"));
+        bool is_dot = bytes_equal(two, BYTES_LIT("\xcc\x87"));
+        if (memchr("aoue\xb6\xbc", c, 6) != NULL) is_back = memchr("aou", c, 3) != NULL;
+        if (is_dotless || c == 'i')
+            to = is_back ? mempcpy(to, "ı", 2) : mempcpy(to, "i", 1);
+        else if (!is_dot)
+            *to++ = c;
+        i += is_dotless || is_dot;
+    }
+    return bytes_view(out, (size_t)(to - out));
+}
+
 struct bytes text__stem(const struct text *t, const struct language *l, struct bytes word)
 {
-    if (l->stems_bare) word = word_without_accents(word, l->own_letters, t->stem_room);
+    if (l->stems_bare)
+        word = word_without_accents(word, l->own_letters, t->stem_room);
+    else if (l->is_turkish && word.len <= WORD_BYTES_MAX / 2)
+        word = spell_turkish(word, t->stem_room);
     if (l->stemmer != NULL && word.len >= t->stemmed_bytes_min) {
         const sb_symbol *stem = sb_stemmer_stem(l->stemmer, word.data, (int)word.len);
         if (stem == NULL) mem_die(word.len);

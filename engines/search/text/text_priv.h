@@ -60,6 +60,7 @@ struct language {
     const char *name; /* NULL: it has no stemmer. */
     struct sb_stemmer *stemmer;
     const char *own_letters; /* Their marks are no accents. */
+    bool is_turkish;
     bool stems_bare; /* The stemmer knows no accents, so they are removed before it, not after. */
 };
 
