@@ -7,6 +7,8 @@
 #include "cli/output.h"
 #include "shard/base/clock.h"
 #include "shard/base/num.h"
+#include "shard/base/scope.h"
+#include "shard/rdb/form.h"
 #include "shard/rdb/types.h"
 
 #define TURN_KEYS 2048u
@@ -50,6 +52,28 @@ void load_free(struct load *l)
 
 /* ---- a part */
 
+/* A destination names the source of its rule after its own name and eight numbers. */
+static void tell_of_crossing_rule(struct load *l, const struct snapshot *s)
+{
+    struct rdb_in in;
+    struct bytes source;
+    uint64_t number = 0;
+    double value;
+    rdb_in_init(&in, s->value);
+    bool ok = rdb_take_length(&in, &number) && rdb_module_take_text(&in, RDB_PASSING, &source);
+    for (int i = 0; ok && i < 8; i++)
+        ok = i == 4 ? rdb_module_take_double(&in, &value) : rdb_module_take_unsigned(&in, &number);
+    l->has_crossing_rule = ok && number != 0 && rdb_module_take_text(&in, RDB_PASSING, &source) &&
+                           slot_of_key(source) != slot_of_key(s->file.key);
+    if (l->has_crossing_rule)
+        fprintf(
+            stderr,
+            "the series %s, and perhaps others, will refuse samples: a compaction rule leads "
+            "to another slot. Remove it with TS.DELETERULE, and give both keys one {hash tag}\n",
+            output_name(source).text);
+    rdb_in_free(&in);
+}
+
 static void take_key(struct load *l, const struct snapshot *s, const struct slot_set *slots,
                      int64_t begun_ms)
 {
@@ -60,6 +84,9 @@ static void take_key(struct load *l, const struct snapshot *s, const struct slot
         expire_ms = 0; /* It goes with its last field. */
     if (expire_ms >= 0 && expire_ms < begun_ms + SOON_MS)
         buf_add(&l->expiries, &expire_ms, sizeof expire_ms);
+    if (l->sink->members.cluster && !l->has_crossing_rule && strcmp(s->module, "TSDB-TYPE") == 0 &&
+        scope_of(s->file.key).len == 0)
+        tell_of_crossing_rule(l, s);
     sink_load(l->sink, s, slot_of_key(s->file.key));
     if (++l->sent % 4096 != 0) return;
     double rate = (double)l->sent / (cli_now_s() - l->begun_s);

@@ -28,7 +28,7 @@ struct load {
 
     struct buf fields, args, expiries;
     int64_t *slot_horizon_ms; /* For each slot; 0 unless a migration has cut its history short. */
-    bool has_part;
+    bool has_part, has_crossing_rule;
     double begun_s;
 };
 void load_begin(struct load *l);

@@ -7,6 +7,7 @@ import pytest
 
 from moonlib.cdc import commands_since
 from moonlib.cluster import start_cluster
+from moonlib.definitions import moonctl
 from moonlib.offload import ALL_COLD, ON, chill, count
 from moonlib.pair import has_reply
 from moonlib.psync import assert_equal, follow
@@ -413,3 +414,12 @@ def test_a_rule_waits_while_its_keys_are_on_two_nodes(first):
             assert b"TRYAGAIN" in (there if first == "{m}raw" else here).pipeline(add)[1].text
             here.call("MIGRATE", "127.0.0.1", new.port, "", 0, 60_000, "KEYS", "{m}raw", "{m}sum")
             assert there.pipeline([*add, ("ASKING",), ("TS.GET", "{m}sum")])[1::2] == [11, [0, b"1"]]
+
+
+def test_a_restore_into_a_cluster_names_a_rule_that_joins_two_slots(node, c, tmp_path):
+    link(c, "temperature", "hourly")
+    link(c, "{a}raw", "{a}hourly")
+    assert moonctl(node, "backup", "create", tmp_path).returncode == 0
+    with start_cluster(primaries=1) as cluster:
+        restored = moonctl(cluster.nodes[0], "restore", tmp_path)
+        assert restored.returncode == 0 and "temperature" in restored.stderr and "raw" not in restored.stderr
