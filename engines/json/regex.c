@@ -1,6 +1,7 @@
 /* Regular expressions in filters, by PCRE2. It calls back before each item of a pattern, so backtracking uses up the steps of the
  * search like any other work. */
 #include "engines/json/path_priv.h"
+#include "shard/base/utf8.h"
 
 #define PCRE2_CODE_UNIT_WIDTH 8
 #include <pcre2.h>
@@ -26,8 +27,7 @@ static int count_work(pcre2_callout_block *at, void *arg)
     struct json_regex *r = arg;
     size_t read = at->current_position > r->position ? at->current_position - r->position : 0;
     r->position = at->current_position;
-    bool went_back = at->callout_flags == PCRE2_CALLOUT_BACKTRACK; /* and not to a new start */
-    return json__spend(r->search, (went_back ? 16 : 4) + read / 8) ? 0 : PCRE2_ERROR_CALLOUT;
+    return json__spend(r->search, 4 + read / 8) ? 0 : PCRE2_ERROR_CALLOUT;
 }
 
 static struct json_regex *compile(struct json_search *s, struct bytes pattern, bool whole)
@@ -76,7 +76,7 @@ bool json__regex_matches(struct json_search *s, struct bytes text, struct bytes 
     struct json_regex *r = s->regex;
     uint32_t kept = 0;
     if (pattern.len > PATTERN_BYTES_MAX) s->steps_left = -1;
-    if (!json__spend(s, text.len / 32)) return false;
+    if (!json__spend(s, text.len / 16)) return false;
     for (; r != NULL && (r->whole != whole || !bytes_equal(buf_bytes(&r->pattern), pattern));
          kept++)
         r = r->next;
@@ -84,7 +84,8 @@ bool json__regex_matches(struct json_search *s, struct bytes text, struct bytes 
     if (r == NULL) r = s->regex = compile(s, pattern, whole);
     if (r->code == NULL) return false;
     r->position = 0;
-    int rc = pcre2_match(r->code, text.data, text.len, 0, 0, r->data, r->matching);
+    uint32_t options = utf8_is_valid(text) ? PCRE2_NO_UTF_CHECK : 0; /* PCRE2's check is slow. */
+    int rc = pcre2_match(r->code, text.data, text.len, 0, options, r->data, r->matching);
     if (rc < 0 && rc != PCRE2_ERROR_NOMATCH) s->steps_left = -1; /* It has met a limit. */
     return rc >= 0;
 }

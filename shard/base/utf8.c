@@ -16,7 +16,12 @@ size_t utf8_char_len(const uint8_t *p, size_t left)
 
 bool utf8_is_valid(struct bytes text)
 {
-    for (size_t at = 0, len; at < text.len; at += len)
-        if ((len = utf8_char_len(text.data + at, text.len - at)) == 0) return false;
+    for (size_t at = 0, len; at < text.len; at += len) {
+        uint64_t eight = UINT64_MAX;
+        if (text.len - at >= sizeof eight) memcpy(&eight, text.data + at, sizeof eight);
+        bool is_ascii = (eight & UINT64_C(0x8080808080808080)) == 0;
+        len = is_ascii ? sizeof eight : utf8_char_len(text.data + at, text.len - at);
+        if (len == 0) return false;
+    }
     return true;
 }
