@@ -76,7 +76,8 @@ class Victim:
         self.client.close()
         self.client, self.present = self.tenant.client(), set()
         rules = [("TEMPORAL.RETAIN", rule[1], 0) for rule in self.client.call("TEMPORAL.RULES")]
-        self.client.pipeline([*rules, ("FLUSHALL",)])
+        outlasting = [("FT.DROPINDEX", name) for name in self.client.call("FT._LIST")] if rules else []  # FLUSHALL leaves temporal ones.
+        self.client.pipeline([*outlasting, *rules, ("FLUSHALL",)])
         if rules:  # History is freed in the background, and counts toward the quota until then.
             until(lambda: int(re.search(rb"temporal_used_memory:(\d+)", self.admin.call("INFO", "everything"))[1]) < 1 << 20)
 
