@@ -6,6 +6,7 @@
 #include "engines/temporal/temporal.h"
 #include "node/dispatch/dispatch.h"
 #include "node/migration/migration_priv.h"
+#include "shard/exec/links.h"
 
 bool migration_moving[SHARDS_MAX];
 static _Atomic uint64_t open_workers; /* Bit mask of the workers that can be woken. */
@@ -244,6 +245,19 @@ static void enter_cluster(struct worker *w)
     open_workers |= UINT64_C(1) << w->index;
 }
 
+static bool is_moving(uint16_t slot)
+{
+    const struct worker *w = worker_self();
+    return config.cluster_enabled &&
+           (migration_is_importing(w, slot) || migration_is_migrating(w, slot));
+}
+
+static bool init(void)
+{
+    links_moving_slot = is_moving;
+    return true;
+}
+
 static bool open_part(struct worker *w)
 {
     migration__of(w)->purge_slot = SLOT_COUNT;
@@ -263,6 +277,7 @@ static void close_part(struct worker *w)
 
 const struct worker_part migration_part = {.state_bytes = sizeof(struct migration_worker),
                                            .cluster_only = true,
+                                           .init = init,
                                            .open = open_part,
                                            .enter_cluster = enter_cluster,
                                            .iteration_begin = iteration_begin,

@@ -23,7 +23,6 @@
 #include "node/cluster/cluster.h"
 #include "node/cluster/fence.h"
 #include "node/config/config.h"
-#include "node/migration/migration.h"
 #include "node/persistence/bypass.h"
 #include "node/persistence/checkpoint.h"
 #include "node/persistence/dump_file.h"
@@ -424,16 +423,8 @@ static int run_tool(struct io *io)
     return config.check_log ? log_check_run(io) : -1;
 }
 
-static bool is_moving(uint16_t slot)
-{
-    const struct worker *w = worker_self();
-    return config.cluster_enabled &&
-           (migration_is_importing(w, slot) || migration_is_migrating(w, slot));
-}
-
 static bool init(void)
 {
-    links_moving_slot = is_moving;
     links_need_one_slot = &config.cluster_enabled;
     rename_host =
         (struct rename_host){.may_log_names = renames_may_log_names, .wait = wait_for_other_shards};

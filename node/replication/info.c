@@ -7,7 +7,6 @@
 #include "node/replication/psync/backlog.h"
 #include "node/replication/psync/failover_cmd.h"
 #include "node/replication/psync/feed.h"
-#include "node/replication/psync/follow.h"
 #include "node/replication/role.h"
 
 void sync_info(struct info_writer *w, const struct info_sums *t)
@@ -22,7 +21,7 @@ void sync_info(struct info_writer *w, const struct info_sums *t)
 
 static void write_primary(struct info_writer *w)
 {
-    struct role_primary p;
+    struct role_primary p = {.is_stopped = false};
     (void)role_primary(&p);
     bool up = p.link == ROLE_CONNECTED;
     info_str(w, "master_host", p.host);
@@ -41,7 +40,7 @@ static void write_primary(struct info_writer *w)
     info_i64(w, "slave_read_only", replication_opts.read_only);
     info_i64(w, "replica_announced", replication_opts.announced);
     info_u64(w, "replica_refused_commands", apply_refusals());
-    info_i64(w, "replica_stopped", follow_is_stopped());
+    info_i64(w, "replica_stopped", p.is_stopped);
 }
 
 struct listing {

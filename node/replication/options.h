@@ -20,8 +20,6 @@ struct replication_opts {
     /* An external tool is copying another server into this one, so keys do not expire and are
      * not evicted. */
     bool import_mode;
-    bool
-        skips_refused; /* Files and primaries of Redis: what Moon cannot take is left out, and listed. */
 };
 extern struct replication_opts replication_opts;
 

@@ -43,6 +43,7 @@ struct role_primary {
      * up). */
     int64_t idle_s, down_s;
     uint64_t sync_bytes; /* Bytes received in the current full sync. */
+    bool is_stopped;     /* A write of the primary could not be applied. */
 };
 enum role_sync { ROLE_WAITS, ROLE_COPIES, ROLE_ONLINE };
 struct role_replica {

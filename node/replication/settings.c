@@ -1,6 +1,7 @@
 /* node/replication/settings.c: the table of replication settings. The configuration code reads
  * it at startup and for CONFIG GET and SET. */
 #include "node/config/rows.h"
+#include "node/persistence/import/import.h"
 #include "node/replication/options.h"
 #include "node/replication/part.h"
 #include "node/replication/role.h"
@@ -77,7 +78,7 @@ static const struct directive rows[] = {
     U32("min-replicas-to-write", replication_opts.min_replicas, "0", 0, INT32_MAX, LIVE, ALSO("min-slaves-to-write"), .applied = apply_min_replicas),
     U32("min-replicas-max-lag", replication_opts.max_lag_s, "10", 0, INT32_MAX, LIVE, .applied = role_count_replicas, ALSO("min-slaves-max-lag")),
     BOOL("import-mode", replication_opts.import_mode, "no", LIVE, .applied = apply_import_mode),
-    BOOL("import-skip-refused", replication_opts.skips_refused, "no", LIVE),
+    BOOL("import-skip-refused", import_skips_refused, "no", LIVE),
     FLAG("replica-lazy-flush", "yes", ALSO("slave-lazy-flush")),
     FLAG("replica-ignore-maxmemory", "yes", ALSO("slave-ignore-maxmemory")),
     FLAG("replica-ignore-disk-write-errors", "no", NONE),

@@ -1,8 +1,8 @@
 """Users, functions, indexes, workspaces, retention rules and settings belong to the cluster, not to a node."""
 import contextlib
 import functools
-import itertools
 import hashlib
+import itertools
 import json
 import os
 import random

@@ -33,7 +33,8 @@ struct resp_request;
 void import_adapt(const struct import_writer *w, struct resp_request *r, struct arena *arena);
 
 #define IMPORT_NEXT_STEP "`import-skip-refused yes` goes on without it"
-/* Tells whether the setting import-skip-refused lets a key or a command go that has failed so. */
+extern bool import_skips_refused; /* The setting import-skip-refused. */
+/* Tells whether that setting lets a key or a command go that has failed so. */
 bool import_may_skip(enum rc rc);
 /* Lists it in the server log, and counts it. */
 void import_note_skipped(const char *what, struct bytes key, uint32_t db, const char *why);

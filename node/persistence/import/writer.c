@@ -1,7 +1,6 @@
 /* node/persistence/import/writer.c: the rules by which the writer of a log or of a replication stream ran its commands, and what
  * happens to a key or a command that Moon cannot take. Any thread may call these functions. */
 #include "node/persistence/import/import.h"
-#include "node/replication/options.h"
 #include "shard/base/log.h"
 #include "shard/exec/foreign.h"
 #include "shard/rdb/module.h"
@@ -10,6 +9,8 @@
 #include "shard/resp/parse.h"
 
 #define NAME_BYTES_SHOWN 80u
+
+bool import_skips_refused;
 
 static _Atomic uint64_t skipped;
 
@@ -55,7 +56,7 @@ void import_add_name(struct buf *why, struct bytes name)
 
 bool import_may_skip(enum rc rc)
 {
-    return replication_opts.skips_refused &&
+    return import_skips_refused &&
            (rc == RC_CORRUPT || rc == RC_UNSUPPORTED || rc == RC_TOOBIG || rc == RC_INVALID);
 }
 
@@ -77,6 +78,6 @@ uint64_t import_skipped(void)
 bool import_skip_value(struct rdb_in *in, uint8_t type)
 {
     char module[RDB_MODULE_NAME_BYTES];
-    return type == RDB_MODULE && replication_opts.skips_refused ? rdb_skip_any_module(in, module)
-                                                                : rdb_skip_value(in, type);
+    return type == RDB_MODULE && import_skips_refused ? rdb_skip_any_module(in, module)
+                                                      : rdb_skip_value(in, type);
 }

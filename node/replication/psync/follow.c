@@ -153,17 +153,16 @@ bool follow_primary(struct role_primary *out)
         out->idle_s = (now_ms - atomic_load(&u->heard_ms)) / 1000;
         out->down_s = down_ms == 0 ? -1 : (now_ms - down_ms) / 1000;
         out->sync_bytes = atomic_load(&u->sync_bytes);
+        out->is_stopped = atomic_load(&u->is_stopped);
     }
     (void)pthread_mutex_unlock(&lock);
     return u != NULL;
 }
 
-bool follow_is_stopped(void)
+static bool is_stopped(void)
 {
-    (void)pthread_mutex_lock(&lock);
-    bool is = current != NULL && atomic_load(&current->is_stopped);
-    (void)pthread_mutex_unlock(&lock);
-    return is;
+    struct role_primary p;
+    return follow_primary(&p) && p.is_stopped;
 }
 
 bool follow_reconnect(void)
@@ -190,7 +189,7 @@ static void change_primary(struct call *c)
     } else if (!replication_read_host(c->argv[1], host)) {
         reply_error(c->reply, "ERR Invalid master host: give a host name or an address");
     } else if (port == replication_opts.port && strcasecmp(host, replication_opts.host) == 0 &&
-               !follow_is_stopped()) {
+               !is_stopped()) {
         reply_status(c->reply, "OK Already connected to specified master");
     } else {
         follow_start(host, port, false);

@@ -15,7 +15,6 @@ void follow_stop(void); /* Makes the node a primary. */
 bool follow_primary(struct role_primary *out); /* Implements role_source.primary. */
 /* Implements CLIENT KILL TYPE master. Returns false if the link is not up. */
 bool follow_reconnect(void);
-bool follow_is_stopped(void); /* A write of the primary could not be applied. */
 bool follow_has_threads(void);
 
 /* Worker 0 runs the link thread's job in slices, with all shards paused. JOB_MORE asks for

@@ -138,9 +138,9 @@ static enum rc run_step(struct worker *w, const struct step *s)
 static bool skip_step(struct upstream *u, const struct step *s)
 {
     const struct request *rq = &s->rq;
-    struct bytes about = s->kind == STEP_REQUEST ? rq->argv[rq->argc > 1] : BYTES_LIT("");
+    struct bytes about = s->kind == STEP_REQUEST ? rq->argv[rq->argc > 1 ? 1 : 0] : BYTES_LIT("");
     bool is_of_index =
-        rq->spec != NULL && rq->spec->keys.first == 0 && strcmp(rq->spec->group, "search") == 0;
+        rq->spec != NULL && rq->spec->keys.first == 0 && rq->spec->preset == PRESET_SEARCH;
     if (is_of_index || import_may_skip(RC_INVALID)) {
         import_note_skipped("a command about", about, rq->key.db, apply_last_refusal());
         return true;
