@@ -397,3 +397,9 @@ def test_collect_lists_the_first_rows_of_each_group(c):
     assert collect("FIELDS 2 @n @odd SORTBY 2 @n DESC LIMIT 1 3") == [rows[1:4] for rows in expected]
     assert collect("FIELDS * LIMIT 0 2") == [[[b"g", b"%d" % g]] * 2 for g in range(3)]
     assert "write FIELDS" in refused(c, "FT.AGGREGATE i * GROUPBY 0 REDUCE COLLECT 3 FIELDS * DISTINCT")
+
+
+def test_the_functions_of_a_row_may_read_a_long_text_only_so_often(c):
+    make(c, "TEXT", "a" * 200_000)
+    assert column(c, "APPLY strlen(@f) AS m " * 20, "m") == [b"200000"]
+    assert "too often" in refusal(c, "FT.AGGREGATE", "i", "*", *("APPLY", "split(@f)", "AS", "m") * 30)

@@ -376,6 +376,31 @@ static bool eval_binary(const struct expr *e, const struct value *row, struct ar
     return true;
 }
 
+#define ROW_BYTES_FREE (2u << 20)
+#define ROW_PASSES_MAX 16u
+
+/* The texts that the functions of one row have been given. */
+static _Thread_local struct {
+    bool is_on;
+    size_t bytes, longest;
+} meter;
+
+void expr_meter_row(bool on)
+{
+    meter.is_on = on;
+    meter.bytes = meter.longest = 0;
+}
+
+static bool may_read(const struct value *v, struct buf *why)
+{
+    if (!meter.is_on || v->kind != VALUE_TEXT) return true;
+    meter.bytes += v->text.len;
+    if (v->text.len > meter.longest) meter.longest = v->text.len;
+    if (meter.bytes <= ROW_BYTES_FREE + ROW_PASSES_MAX * meter.longest) return true;
+    buf_addf(why, "ERR the functions of APPLY and FILTER read a long text too often: use fewer");
+    return false;
+}
+
 static bool eval_call(const struct expr *e, const struct value *row, struct arena *arena,
                       struct value *out, struct buf *why)
 {
@@ -383,6 +408,7 @@ static bool eval_call(const struct expr *e, const struct value *row, struct aren
     *out = (struct value){0};
     for (uint32_t i = 0; i < e->count; i++) {
         if (!expr_eval(e->kids[i], row, arena, &v[i], why)) return false;
+        if (!may_read(&v[i], why)) return false;
         if (value_is_null(&v[i]) && !e->function->takes_null) return true;
     }
     const struct call_args a = {.v = v, .count = e->count, .arena = arena, .why = why};

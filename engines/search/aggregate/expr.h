@@ -18,6 +18,8 @@ MUST_CHECK struct expr *expr_read(struct bytes text, expr_name *name, void *ctx,
 /* row: values by those numbers. False: `why`. */
 MUST_CHECK bool expr_eval(const struct expr *e, const struct value *row, struct arena *arena,
                           struct value *out, struct buf *why);
+/* Call it before each row. If `on`, the row's calls of expr_eval() share one limit of work. */
+void expr_meter_row(bool on);
 
 /* ---- functions (functions.c) */
 struct call_args {

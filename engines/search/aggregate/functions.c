@@ -167,12 +167,24 @@ static bool run_format(const struct call_args *a, struct value *out)
     return ok;
 }
 
-static bool is_in(struct bytes set, uint8_t c)
+struct byte_set {
+    uint64_t bits[4];
+};
+
+static struct byte_set byte_set_of(struct bytes members)
 {
-    return set.len > 0 && memchr(set.data, c, set.len) != NULL;
+    struct byte_set set = {{0}};
+    for (size_t i = 0; i < members.len; i++)
+        set.bits[members.data[i] / 64] |= UINT64_C(1) << members.data[i] % 64;
+    return set;
 }
 
-static struct bytes strip(struct bytes s, struct bytes set)
+static bool is_in(struct byte_set set, uint8_t c)
+{
+    return (set.bits[c / 64] >> c % 64 & 1) != 0;
+}
+
+static struct bytes strip(struct bytes s, struct byte_set set)
 {
     while (s.len > 0 && is_in(set, s.data[0]))
         s = bytes_view(s.data + 1, s.len - 1);
@@ -185,8 +197,8 @@ static struct bytes strip(struct bytes s, struct bytes set)
 static bool run_split(const struct call_args *a, struct value *out)
 {
     struct bytes s = text_of(a, 0);
-    struct bytes at = a->count > 1 ? text_of(a, 1) : BYTES_LIT(",");
-    struct bytes stripped = a->count > 2 ? text_of(a, 2) : BYTES_LIT(" ");
+    struct byte_set at = byte_set_of(a->count > 1 ? text_of(a, 1) : BYTES_LIT(","));
+    struct byte_set stripped = byte_set_of(a->count > 2 ? text_of(a, 2) : BYTES_LIT(" "));
     uint32_t count = 1;
     for (size_t i = 0; i < s.len; i++)
         count += is_in(at, s.data[i]);

@@ -707,6 +707,7 @@ bool index_wants(struct index *ix, uint8_t db, const struct record *r)
     for (uint32_t i = 0; i < d->filter_names_count; i++)
         values[i] = value_of(d, r, d->filter_names[i], &ix->scratch);
     buf_init(&why, MEM_ENGINE);
+    expr_meter_row(false); /* Every copy of an index must decide as it did before. */
     bool wants =
         expr_eval(d->filter, values, &ix->scratch, &wanted, &why) && value_is_true(&wanted);
     buf_free(&why);
