@@ -252,7 +252,7 @@ static uint64_t sort_out(struct worker *w)
         if (!goes ||
             (++l->passes >= LEAVE_PASSES && w->shard.reactor.mono_ns - l->since_ns > LEAVE_NS)) {
             (void)unlink_leaving(link);
-            if (!(c->flags & CONN_RECV_PAUSED)) io_stream_resume(io, &c->stream);
+            if (!(c->flags & CONN_RECV_PAUSED)) io_stream_resume(c->io, &c->stream);
             continue;
         }
         if (is_at_rest(c) && io->ops->stream_is_still(io, &c->stream))

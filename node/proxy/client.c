@@ -7,7 +7,7 @@
 #include "shard/exec/engines.h"
 
 /* How long replies may wait for later ones of their pipeline. */
-#define LINGER_MS 2u
+#define LINGER_MS 5u
 
 void proxy__wake(struct proxy_client *p)
 {
@@ -40,10 +40,14 @@ static void on_linger(struct timer *t)
 
 void proxy__linger(struct proxy_client *p)
 {
-    if (p->conn->out.len == 0) p->has_lingered = false;
-    if (p->has_lingered) return;
-    p->conn->flags |= CONN_LINGERS;
-    if (!timer_armed(&p->linger)) reactor_arm(&p->worker->shard.reactor, &p->linger, LINGER_MS);
+    struct reactor *r = &p->worker->shard.reactor;
+    if (p->lingers_from != p->conn->out_begin + 1) {
+        p->lingers_from = p->conn->out_begin + 1;
+        p->has_lingered = false;
+        timer_cancel(r->timers, &p->linger);
+        reactor_arm(r, &p->linger, LINGER_MS);
+    }
+    if (!p->has_lingered) p->conn->flags |= CONN_LINGERS;
 }
 
 struct proxy_client *proxy__client(struct conn *c)
@@ -110,6 +114,7 @@ static void cron(struct worker *w, int64_t now_ms)
     if (w->map == NULL) return;
     worker_each_conn(w, cron_of_conn, NULL);
     links__cron(w);
+    jobs__free_spares(w);
 }
 
 static bool init(void)
@@ -135,6 +140,7 @@ static void close_part(struct worker *w)
     dial__listen(w, false);
     go_on(w);
     links__close(w);
+    jobs__free_spares(w);
     buf_free(&pw->scratch);
     if (pw->fragment_of_slot != NULL)
         mem_free(MEM_CLUSTER, pw->fragment_of_slot,

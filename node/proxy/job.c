@@ -12,36 +12,76 @@
 #define RETRY_PAUSE_MS_MAX 100u
 #define RETRY_MS_MAX 5000u /* Total retry time, long enough for a failover. */
 
+/* Most jobs have one short fragment. The worker keeps some of those, with their buffers. */
+#define SPARE_JOBS_MAX 256u
+#define SPARE_BYTES_MAX 512u
+
 struct proxy_job *job__new(struct conn *c, uint32_t flags, job_merge *merge)
 {
-    struct proxy_job *j = mem_alloc(MEM_REPLY, sizeof *j);
+    struct proxy_worker *pw = part_state(c->worker, proxy);
+    struct proxy_job *j = pw->spare_jobs;
+    struct fragment *spare = j != NULL ? j->fragments : NULL;
+    if (j != NULL) {
+        pw->spare_jobs = j->next;
+        pw->spare_jobs_count--;
+    } else {
+        j = mem_alloc(MEM_REPLY, sizeof *j);
+    }
     *j = (struct proxy_job){.client = proxy__client(c),
                             .map = slotmap_hold(c->worker->map),
                             .flags = flags,
+                            .fragments = spare,
+                            .capacity = spare != NULL,
                             .scripts.tag = MEM_REPLY,
                             .merge = merge};
     return j;
 }
 
+/* The fragments beyond `count` keep their buffers, which job__add() uses again. */
 static void drop_fragments(struct proxy_job *j)
 {
     for (uint32_t i = 0; i < j->count; i++) {
         assert(j->fragments[i].state != FRAGMENT_SENT);
         j->client->unsent -= j->fragments[i].state == FRAGMENT_UNSENT;
-        buf_free(&j->fragments[i].request);
-        buf_free(&j->fragments[i].reply);
     }
     j->count = j->done = 0;
 }
 
+static void free_memory(struct proxy_job *j)
+{
+    for (uint32_t i = 0; i < j->capacity; i++) {
+        buf_free(&j->fragments[i].request);
+        buf_free(&j->fragments[i].reply);
+    }
+    mem_free(MEM_REPLY, j->fragments, j->capacity * sizeof *j->fragments);
+    mem_free(MEM_REPLY, j, sizeof *j);
+}
+
 void job__free(struct proxy_job *j)
 {
+    struct proxy_worker *pw = part_state(j->client->worker, proxy);
     drop_fragments(j);
     slotmap_release(j->map);
-    buf_free(&j->scripts);
-    mem_free(MEM_REPLY, j->fragments, j->capacity * sizeof *j->fragments);
-    mem_free(MEM_REPLY, j->fragment_of, j->keys * sizeof *j->fragment_of);
-    mem_free(MEM_REPLY, j, sizeof *j);
+    if (j->scripts.cap > 0) buf_free(&j->scripts);
+    if (j->fragment_of != NULL)
+        mem_free(MEM_REPLY, j->fragment_of, j->keys * sizeof *j->fragment_of);
+    if (j->capacity != 1 || pw->spare_jobs_count == SPARE_JOBS_MAX ||
+        j->fragments->request.cap > SPARE_BYTES_MAX || j->fragments->reply.cap > SPARE_BYTES_MAX) {
+        free_memory(j);
+        return;
+    }
+    j->next = pw->spare_jobs;
+    pw->spare_jobs = j;
+    pw->spare_jobs_count++;
+}
+
+void jobs__free_spares(struct worker *w)
+{
+    struct proxy_worker *pw = part_state(w, proxy);
+    for (struct proxy_job *j; (j = pw->spare_jobs) != NULL; pw->spare_jobs_count--) {
+        pw->spare_jobs = j->next;
+        free_memory(j);
+    }
 }
 
 struct fragment *job__add(struct proxy_job *j, uint16_t slot)
@@ -50,10 +90,12 @@ struct fragment *job__add(struct proxy_job *j, uint16_t slot)
         j->capacity = 2 * j->count + 1;
         j->fragments = mem_resize(MEM_REPLY, j->fragments, j->count * sizeof *j->fragments,
                                   j->capacity * sizeof *j->fragments);
+        for (uint32_t i = j->count; i < j->capacity; i++)
+            j->fragments[i] = (struct fragment){.request.tag = MEM_REPLY, .reply.tag = MEM_REPLY};
     }
     struct fragment *f = &j->fragments[j->count++];
-    *f =
-        (struct fragment){.job = j, .slot = slot, .request.tag = MEM_REPLY, .reply.tag = MEM_REPLY};
+    *f = (struct fragment){.job = j, .slot = slot, .request = f->request, .reply = f->reply};
+    f->request.len = f->reply.len = 0;
     j->client->unsent++;
     return f;
 }
@@ -333,8 +375,6 @@ void job__submit(struct proxy_job *j)
     if (j->ask == NULL) j->pend = conn_pend(p->conn);
     if (j->ask == NULL && !(j->flags & JOB_BLOCKS) && (p->jobs != NULL || p->conn->out.len > 0))
         proxy__linger(p);
-    else
-        p->has_lingered = false;
     *(p->jobs == NULL ? &p->jobs : &p->last_job->next) = j;
     p->last_job = j;
     p->jobs_count++;

@@ -6,6 +6,9 @@
  * A frame is a struct frame_head and that many bytes. The dialling side numbers the channels. The
  * other side ends each with exactly one CLOSE or REFUSE, after which the number is free again.
  *
+ * A write costs as much as many requests. So while a near node is working on many, the links
+ * gather the next ones until it has answered. All clients' pipelines then advance in common rounds.
+ *
  * Below ONE_ADDRESS_LEVEL every upstream has a plain link of its own, without frames. */
 #include "node/proxy/link.h"
 
@@ -15,6 +18,10 @@
 #define CHANNELS_MAX (1u << 24)
 #define KEEP_BYTES (64u << 10)
 #define NO_FRAME SIZE_MAX
+#define NEAR_NS 200000u /* A node is near for a second after it has answered within this time. */
+#define GATHER_REQUESTS_MIN 8u
+#define GATHER_BYTES_MAX (32u << 10)
+#define GATHER_MS_MAX 1u
 
 struct frame_head {
     uint32_t channel;
@@ -267,6 +274,42 @@ static void read_frames(struct proxy_link *l)
     }
 }
 
+/* ---- Gathering requests. */
+
+static void stop_awaiting(struct proxy_link *l)
+{
+    work_of(l)->quick_sent -= l->quick_sent;
+    l->quick_sent = 0;
+}
+
+static void note_answer(struct proxy_link *l)
+{
+    uint64_t now_ns = l->worker->shard.reactor.mono_ns;
+    if (now_ns - l->sent_ns < NEAR_NS) l->near_until_ns = now_ns + 1000000000;
+    l->sent_ns = 0;
+    stop_awaiting(l);
+}
+
+static void note_write(struct proxy_link *l)
+{
+    if (l->quick_unsent == 0 || l->socket->out.len > 0) return;
+    uint64_t now_ns = clock_mono_ns(l->worker->shard.reactor.clock);
+    if (l->sent_ns == 0) l->sent_ns = now_ns;
+    if (now_ns < l->near_until_ns && now_ns - l->sent_ns < NEAR_NS) {
+        l->quick_sent += l->quick_unsent;
+        work_of(l)->quick_sent += l->quick_unsent;
+    }
+    l->quick_unsent = 0;
+}
+
+static void end_gathering(struct timer *t)
+{
+    struct proxy_worker *pw = container_of(t, struct proxy_worker, gather);
+    for (struct proxy_link *l = pw->links; l != NULL; l = l->next)
+        stop_awaiting(l);
+    pw->links_are_due = true;
+}
+
 /* ---- Closing links. */
 
 static void end_channels(struct proxy_link *l)
@@ -287,6 +330,7 @@ static void link_free(struct proxy_link *l)
     while (*at != l)
         at = &(*at)->next;
     *at = l->next;
+    stop_awaiting(l);
     if (l->kind == LINK_ACCEPTED && l->twin == NULL)
         atomic_fetch_sub_explicit(&node.clients, 1, memory_order_relaxed);
     if (l->socket != NULL) l->socket->notify = NULL;
@@ -302,6 +346,7 @@ void links__close(struct worker *w)
 {
     struct proxy_worker *pw = part_state(w, proxy);
     pw->busy_links = NULL;
+    timer_cancel(w->shard.reactor.timers, &pw->gather);
     while (pw->links != NULL) {
         pw->links->is_lost = pw->links->is_busy = true;
         end_channels(pw->links);
@@ -318,6 +363,7 @@ void links__poll(struct worker *w)
     for (struct proxy_link *l = pw->busy_links; l != NULL; l = l->next_busy) {
         l->has_news = false;
         carried__finish(l);
+        if (l->sent_ns != 0 && input_of(l)->len > l->taken) note_answer(l);
         read_frames(l);
         l->is_lost |= l->socket != NULL && l->socket->broken != NULL;
         if (!l->is_lost) continue;
@@ -326,11 +372,16 @@ void links__poll(struct worker *w)
     }
 }
 
-static void flush(struct proxy_link *l)
+/* Returns false if the output stays, to be gathered with more. */
+static bool flush(struct proxy_link *l, bool gathers)
 {
     if (l->taken > 0) buf_consume(input_of(l), l->taken);
     l->taken = 0;
-    if (l->socket != NULL && l->socket->broken == NULL) flow_link_flush(l->socket);
+    if (l->socket != NULL && l->socket->broken == NULL) {
+        if (gathers && l->quick_unsent > 0 && l->socket->out.len < GATHER_BYTES_MAX) return false;
+        flow_link_flush(l->socket);
+        note_write(l);
+    }
     if (l->socket != NULL && l->socket->broken != NULL) l->has_news = true;
     if (l->twin != NULL && l->out.len > 0) {
         buf_add_bytes(&l->twin->in, buf_bytes(&l->out));
@@ -338,6 +389,7 @@ static void flush(struct proxy_link *l)
         link__wake(l->twin);
     }
     if (output_of(l)->len == 0) l->last_frame = NO_FRAME;
+    return true;
 }
 
 void links__flush(struct worker *w)
@@ -346,6 +398,7 @@ void links__flush(struct worker *w)
     struct proxy_link *next = pw->busy_links;
     pw->busy_links = NULL;
     pw->links_are_due = false;
+    bool gathers = pw->quick_sent >= GATHER_REQUESTS_MIN, has_kept = false;
     for (struct proxy_link *l; (l = next) != NULL;) {
         next = l->next_busy;
         l->is_busy = false;
@@ -353,12 +406,18 @@ void links__flush(struct worker *w)
             link_free(l);
             continue;
         }
-        if (!l->is_lost) flush(l);
+        bool keeps = !l->is_lost && !flush(l, gathers);
+        has_kept |= keeps;
         if (l->has_news || l->is_lost || carried__is_due(l))
             link__wake(l);
-        else if (l->sending != NULL)
+        else if (l->sending != NULL || keeps)
             enlist(l);
     }
+    pw->gather.fire = end_gathering;
+    if (has_kept && !timer_armed(&pw->gather))
+        reactor_arm(&w->shard.reactor, &pw->gather, GATHER_MS_MAX);
+    else if (!has_kept && timer_armed(&pw->gather))
+        timer_cancel(w->shard.reactor.timers, &pw->gather);
 }
 
 /* ---- Timeouts and redialing, checked once a second. */

@@ -43,6 +43,10 @@ struct proxy_link {
     size_t taken;             /* The bytes of input that were handed to the channels. */
     size_t frame_left;        /* The bytes that the frame being read still lacks. */
     uint32_t channel;         /* That frame's channel. */
+    /* Quick requests that are yet to leave, and those of the last write if that is unanswered. */
+    uint32_t quick_unsent, quick_sent;
+    uint64_t sent_ns;       /* When the oldest unanswered write left, or 0. */
+    uint64_t near_until_ns; /* Until then the other node counts as one that answers at once. */
     /* The streams of its peer connections: how many exist, and those that await an event. */
     uint32_t streams;
     struct io_stream *sending, *closed;

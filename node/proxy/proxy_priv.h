@@ -149,8 +149,9 @@ struct proxy_client {
     uint32_t unsent, in_flight; /* Counts of fragments. */
     struct upstream *upstreams;
     struct timer retry;
-    struct timer linger; /* Ends CONN_LINGERS. */
-    uint32_t waited_ms;  /* Time spent on retries and dials since the last reply. */
+    struct timer linger;   /* Ends CONN_LINGERS. */
+    uint64_t lingers_from; /* The offset of the output for which it was armed, plus 1. */
+    uint32_t waited_ms;    /* Time spent on retries and dials since the last reply. */
     struct {
         struct whereabouts keys; /* NOWHERE if nothing is watched on an upstream. */
         uint64_t tag;            /* Tag of the upstream that holds the WATCH, or 0. */
@@ -174,6 +175,10 @@ struct proxy_worker {
     struct proxy_link *links, *busy_links;
     bool links_are_due;           /* The thread must not sleep before it has. */
     uint64_t map_version, layout; /* The last slot map seen, and its layout. */
+    uint32_t quick_sent;          /* The sum of the links' fields of that name. */
+    struct timer gather;          /* Ends the wait for their answers. */
+    struct proxy_job *spare_jobs;
+    uint32_t spare_jobs_count;
     uint32_t dials;
     uint64_t upstreams;
     struct buf scratch;
@@ -214,6 +219,7 @@ void job__add_answered(struct proxy_job *j, struct bytes reply);
 void job__add_primaries(struct proxy_job *j, const struct bytes *argv, uint32_t argc);
 void job__submit(struct proxy_job *j);
 void job__free(struct proxy_job *j);
+void jobs__free_spares(struct worker *w);
 /* Returns the job's error in RESP, or empty bytes if there is none. */
 struct bytes job__error(const struct proxy_job *j);
 void jobs__advance(struct proxy_client *p);

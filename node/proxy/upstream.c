@@ -157,6 +157,7 @@ void upstream__send(struct fragment *f)
         write_preamble(u, f, preamble);
         upstream__tell(u, buf_bytes(preamble));
         upstream__tell(u, buf_bytes(&f->request));
+        u->link->quick_unsent += (f->job->flags & JOB_PIPELINED) != 0;
     }
     if (f->job->flags & JOB_BEGINS_TXN) p->txn.tag = u->tag;
     f->state = FRAGMENT_SENT;

@@ -178,3 +178,11 @@ def test_many_clients_share_few_links(nodes):
     assert sockets() <= few + 1  # The node's second worker may have begun to serve clients.
     for client in clients:
         client.close()
+
+
+def test_channels_stay_while_connections_move_between_threads():
+    with start_cluster(primaries=2, shards=2, args=["--cluster-mode", "proxy", "--shard-threads", "shuffle"]) as cluster:
+        cluster.wait_ok()
+        for count in range(0, 1000, 50):
+            with cluster.nodes[0].client() as client:
+                assert [client.call("INCR", FAR) for _ in range(50)] == list(range(count + 1, count + 51))
