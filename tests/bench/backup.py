@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """What a backup costs the clients of a node, and what a restore costs beside a restart.
 
-    tests/bench/backup.py [latency restore] [--keys 3m] [--rate 10000] [--seconds 70] [--store-in DIR] [--json FILE]
+    tests/bench/backup.py [latency replica restore] [--keys 3m] [--rate 10000] [--seconds 70] [--store-in DIR] [--json FILE]
 
 The node has one shard on the first CPU, 16-byte keys and 64-byte values. The clients and moonctl share the other CPUs.
 
@@ -9,6 +9,7 @@ latency  Clients send SETs at a fixed rate. Pairs of short windows, in random or
          run and while moonctl is stopped. The result is the median of the pairs' ratios, with its 95 % confidence
          interval. The bound holds only if the whole interval is below it. moonctl gives way to the clients and stores
          into /dev/shm, as if it ran on a machine of its own. This needs a quiet machine.
+replica  The same for a primary whose backups are read from its replica. The replica gives way to the clients, too.
 restore  CPU time of a restart from a checkpoint, and of a restore of the same data into a new node. The target's time is what
          limits a core of the target; moonctl and its scratch node use cores of the machine that runs them.
 
@@ -34,7 +35,7 @@ from growth import number
 from servers import Failed, Server, binaries
 
 P99, P99_LOW, P99_HIGH = "p99 during a backup, times", "  95 % interval, from", "  95 % interval, to"
-BOUNDS = {P99: 1.2, "restore on the target, times a restart": 1.0}
+BOUNDS = {P99: 1.2, f"replica: {P99}": 1.2, "restore on the target, times a restart": 1.0}
 CPUS = sorted(os.sched_getaffinity(0))
 OTHER_CPUS = set(CPUS[1:] or CPUS)
 WINDOW_SECONDS = 0.3
@@ -142,6 +143,25 @@ def measure_latency(server, ctl, folder, options):
             "sent without a backup, MB/s": statistics.median(plain_mb) / seconds, "sent during a backup, MB/s": statistics.median(during_mb) / seconds}
 
 
+def measure_replica(server, ctl, folder, options):
+    settings = ["--admin-port", "0", "--shards", "1", "--auto-aof-rewrite-percentage", "0", "--cluster-enabled", "yes"]
+    primary = Server("primary", server.binary, os.path.join(folder, "primary"), {CPUS[0]}, settings).start()
+    replica = Server("replica", [*placed(gives_way=True), server.binary], os.path.join(folder, "replica"), OTHER_CPUS, settings).start()
+    try:
+        primary.must("CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+        replica.must("CLUSTER", "MEET", "127.0.0.1", str(primary.port))
+        while not replica.command("CLUSTER", "REPLICATE", primary.bulk("CLUSTER", "MYID").decode()).startswith(b"+"):
+            time.sleep(0.1)
+        moonctl(ctl, primary, "health", "--wait", "60s")
+        load(primary, ctl, options.keys)
+        moonctl(ctl, primary, "health", "--wait", "120s")
+        found = measure_latency(primary, ctl, folder, options)
+        return {f"replica: {name}": value for name, value in found.items()}
+    finally:
+        replica.stop()
+        primary.stop()
+
+
 def children_cpu_s():
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
     return usage.ru_utime + usage.ru_stime
@@ -173,7 +193,7 @@ def measure_restore(server, ctl, folder, options):
             "restore in all, times a restart": (target_s + tools_s) / restart_s}
 
 
-PARTS = {"latency": measure_latency, "restore": measure_restore}
+PARTS = {"latency": measure_latency, "replica": measure_replica, "restore": measure_restore}
 
 
 def main():

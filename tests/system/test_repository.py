@@ -92,6 +92,7 @@ def test_credentials_are_renewed(form, tmp_path):
             await_archive(URL, now(), env)
 
 
+@pytest.mark.timeout(3600)
 def test_no_failing_request_makes_a_verb_lie_or_delete(tmp_path):
     """Each request of each verb fails in turn, in each way. The usual form tries a sample."""
     with Bucket(page=2) as bucket, start_moon(shards=1, **OPTIONS) as node, start_moon(shards=1, **OPTIONS) as target:
@@ -135,3 +136,32 @@ def test_no_failing_request_makes_a_verb_lie_or_delete(tmp_path):
                 assert code != 0 or holds(out), (verb, fault, out, err)
                 if bucket.objects != before:
                     assert ctl("backup", "verify", URL, env=env)[0] == 0 and restores(), (verb, fault, err)
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
+def test_no_failing_request_makes_the_archiver_lie(tmp_path):
+    """Only a store that confirms a piece and drops it is not noticed before the next trial restore."""
+    with Bucket(page=2) as bucket, start_moon(**OPTIONS) as node, start_moon() as target:
+        def rounds():
+            return call(node, "INFO", "commandstats").partition(b"backup.note:")[2].partition(b",")[0]
+
+        def attempt(fault):
+            bucket.objects, bucket.requests, bucket.fault, had = dict(before), [], fault, rounds()
+            with Running(tmp_path / "log", "backup", "run", URL, "--interval", "1h", "-p", node.port, env=bucket.env) as run:
+                soon(lambda: rounds() != had or run.process.poll() is not None)
+                count = call(node, "INCR", "n")
+                code, requests, bucket.fault = run.stop(), list(bucket.requests), None
+            assert all(bucket.objects[key] == value for key, value in before.items()), fault
+            assert code == 0 or fault[1] not in PASSING, fault
+            restore(URL, target, "--replace", env=bucket.env)
+            assert code != 0 or call(target, "GET", "n") == b"%d" % count, fault
+            return requests
+
+        create(URL, node, env=bucket.env)
+        before = dict(bucket.objects)
+        attempt(None)
+        before = dict(bucket.objects)
+        for (number, (method, _, _)), way in itertools.product(enumerate(attempt(None)), WAYS):
+            if (method, way) != ("PUT", "empty 200"):
+                attempt((number, way))
