@@ -142,6 +142,8 @@ static enum cli_exit compare(struct peer *scratch, const struct sample *s)
 {
     uint64_t keys = (uint64_t)fields_keys(PEER_CALL(scratch, "INFO", "keyspace")->text);
     struct digest d;
+    (void)PEER_CALL(scratch, "CLIENT", "IMPORT-SOURCE",
+                    "ON"); /* Keys may have expired since the sample. */
     if (scratch->failure == CLI_OK && keys != s->keys)
         return cli_fail(CLI_UNHEALTHY, NULL,
                         "trial restore: part %zu has %s, and its node had %llu", s->part,

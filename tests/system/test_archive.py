@@ -285,7 +285,11 @@ def test_a_restore_outlasts_failovers_and_kills_of_either_side(tmp_path):
 def test_a_backup_proves_itself(tmp_path):
     with start_cluster(2, shards=2, **OPTIONS) as cluster, Anywhere(cluster.nodes) as c:
         fill(c, 5)
-        c.call("SET", "brief", 1, "PX", 1500)
+        for node in cluster.nodes:
+            node.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+        c.call("SET", "expired", 1, "PX", 1)
+        c.call("HSET", "fields", "lasting", 1)
+        c.call("HSETEX", "fields", "PX", 1, "FIELDS", 1, "expired", 1)
         with running(tmp_path, cluster.nodes[0], "--prove-every", "200ms", "--work-dir", tmp_path) as run:
             soon(lambda: c.call("INCR", "n") and run.said().count("proven:") >= 2)
             assert run.stop() == 0 and "FAILED" not in run.said()

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from moonlib.cluster import Node, soon, start_cluster
-from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Writer, done, everything, make_engines, move_slots
+from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, Writer, done, everything, make_engines, move_slots
 from moonlib.groups import groups_of, hand_over, in_sync, serving
 from moonlib.psync import info
 from moonlib.resp import ReplyError, encode, parse, to_python
@@ -370,3 +370,18 @@ def test_a_consumer_that_has_read_everything_outlasts_all_members():
             old = serving([new])
         old.call("RPUSH", "list", 2)
         consumer.is_equal_to(cluster)
+
+
+def test_databases_are_carried_by_the_stream_and_the_archive(tmp_path):
+    with start_cluster(2, 0, **OPTIONS) as cluster, start_moon() as target, target.client() as there:
+        source, other = cluster.nodes
+        source.call("CDC.SLOT", "CREATE", "copy", "$", "CLUSTER")
+        with Running(tmp_path / "log", "backup", "run", tmp_path / "b", "--interval", "50ms", "-p", source.port) as run, source.client() as c:
+            soon(lambda: "copied" in run.said())
+            c.pipeline([("SELECT", 3), ("SET", "b", "three")])
+            move_slots(source, other, 3300, 3300)
+            assert run.stop() == 0
+        (event,) = source.call("CDC.READ", "*", "@copy", "FORMAT", "RESP")[1:]
+        assert event[3] == [b"SET", b"b", b"three"] and event[4][4] == 3
+        done("restore", tmp_path / "b", "-p", target.port)
+        assert there.pipeline([("DBSIZE",), ("SELECT", 3), ("GET", "b")]) == [0, b"OK", b"three"]
