@@ -145,7 +145,11 @@ class Amplifier(Draw):
 
     def use_language(self, words):
         """Texts in a language of their own multiply in their own ways."""
-        if self.group == "json" or "JSON" in words:
+        if words[0] == "FT.CREATE" and self.chance(0.5):
+            path, kind = self.one(*PATHS), self.one("TEXT", "TAG", "NUMERIC")
+            fields = [(path, "AS", f"f{i}", kind) for i in range(min(100, REQUEST_BYTES // 2 // len(path)))]
+            words[2:] = ["ON", "JSON", "PREFIX", 1, "j:", "SCHEMA", *(word for field in fields for word in field)]
+        elif self.group == "json" or "JSON" in words:
             self.replace_one(words, lambda word: str(word)[:1] in "$.", PATHS)
             self.replace_one(words, lambda word: str(word)[:1] in '{"' and self.chance(0.5), (DEEP, WIDE, json.dumps("a" * 50_000)))
         elif self.group == "graph" and len(words) == 3:

@@ -110,6 +110,8 @@ class Victim:
         self.admin.call("CONFIG", "RESETSTAT")
         Path(f"/proc/{self.node.pid}/clear_refs").write_text("5", "ascii")
         before_mb, reply = resident_mb(self.node, "VmRSS"), self.send(requests)
+        if name == "ft.create":  # The keys are indexed after the reply.
+            time.sleep(0.05)
         longest_ms, peak_mb = self.longest_ms(), resident_mb(self.node, "VmHWM")
         if reply is None or b"readonly" not in self.admin.call("COMMAND", "INFO", name)[0][2] or name.startswith("ft."):
             self.empty()
@@ -118,7 +120,7 @@ class Victim:
         assert self.neighbour.call("DBSIZE") == NEIGHBOURS_KEYS, "the neighbour has lost keys"
         if peak_mb > before_mb + BUDGET_MB and peak_mb - self.idle_mb > 1.25 * MAXMEMORY_MB + BUDGET_MB:
             return f"{peak_mb} MB, {longest_ms:.0f} ms, {reply}"
-        more_ms = PATH_MS * (group == "json") + FRESH_MB_MS * max(peak_mb - before_mb, 0)
+        more_ms = PATH_MS * (group == "json" or name == "ft.create") + FRESH_MB_MS * max(peak_mb - before_mb, 0)
         return f"{longest_ms:.0f} ms, {reply}" if not may_pause and self.is_too_long(longest_ms, more_ms) else None
 
     def check_copies(self):
