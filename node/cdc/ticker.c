@@ -353,9 +353,18 @@ bool ticker_has_news(const struct worker *w)
     return w->index == 0 && atomic_load_explicit(&ticker.news, memory_order_relaxed);
 }
 
+/* These cannot wait for the timer, because a failover may follow as soon as a new replica is in sync. */
+static bool members_have_changed(const struct worker *w)
+{
+    bool copying;
+    return w->map != NULL &&
+           (w->map->version != ticker.map_version || flow_copies(&copying) != ticker.copies);
+}
+
 void ticker_pass(struct worker *w)
 {
-    if (w->index != 0 || likely(!ticker.news && (ticker.active || cdc_group.any_count == 0)))
+    if (w->index != 0 || likely(!ticker.news && (ticker.active || cdc_group.any_count == 0) &&
+                                !members_have_changed(w)))
         return;
     uint64_t now_ms = reactor_mono_ms(&w->shard.reactor);
     ticker.news = false;
