@@ -408,6 +408,9 @@ static enum cli_exit check_shared_files(struct creating *c)
         return cli_fail(CLI_FAILED, "Make the backup again.",
                         "backup: not made: it shares files with %s, which was pruned meanwhile",
                         c->previous->name);
+    if (code == CLI_OK) code = store_has(store, c->name, MANIFEST_FILE);
+    if (code == CLI_NOT_FOUND)
+        code = backup_damaged(store, c->name, "the store has dropped its manifest");
     if (code == CLI_OK) code = backup_check_files(store, c->name, &c->manifest);
     return code == CLI_OK ? CLI_OK : store_fail(store, code, "backup: not made");
 }

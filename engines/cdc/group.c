@@ -4,7 +4,7 @@
 
 /* The marks are logged as ended terms with even numbers, which no primary draws. So 0.1.0 carries them along, and as each stays true
  * for ever, that does no harm. */
-enum { MARK_QUIET_TO = 2, MARK_QUIET_FROM = 4, MARK_ARRIVAL = 6, MARKS = 3 };
+enum { MARK_QUIET_TO = 2, MARK_QUIET_FROM = 4, MARK_ARRIVAL = 6, MARKS = 1 + 2 * CDC_QUIET_MAX };
 
 struct cdc_group cdc_group = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
@@ -55,10 +55,41 @@ uint64_t cdc_group_oldest(void)
     return oldest;
 }
 
+static bool lies_in(const struct cdc_quiet *q, uint64_t tick)
+{
+    return tick != 0 && tick >= q->from && tick < q->to;
+}
+
 uint64_t cdc_group_skip_quiet(uint64_t tick)
 {
-    const struct cdc_marks *m = &cdc_group.marks;
-    return tick != 0 && tick >= m->quiet_from && tick < m->quiet_to ? m->quiet_to : tick;
+    for (uint32_t i = 0; i < cdc_group.quiet_count; i++)
+        if (lies_in(&cdc_group.quiet[i], tick)) return cdc_group.quiet[i].to;
+    return tick;
+}
+
+static bool has_slot_in(const struct cdc_quiet *q)
+{
+    EACH_GROUP_SLOT (s) {
+        if (!s->broken && lies_in(q, s->acked)) return true;
+    }
+    return false;
+}
+
+/* If there is no room, the oldest stretch goes in which no slot stands. */
+void cdc_group_note_quiet(void)
+{
+    struct cdc_quiet *all = cdc_group.quiet;
+    uint32_t *count = &cdc_group.quiet_count, gone = 0;
+    if (*count > 0 && all[*count - 1].to == cdc_group.last.previous) {
+        all[*count - 1].to = cdc_group.last.time;
+        return;
+    }
+    if (*count == CDC_QUIET_MAX) {
+        while (gone + 1 < *count && has_slot_in(&all[gone]))
+            gone++;
+        memmove(all + gone, all + gone + 1, (--*count - gone) * sizeof *all);
+    }
+    all[(*count)++] = (struct cdc_quiet){cdc_group.last.previous, cdc_group.last.time};
 }
 
 bool cdc_group_has_survived(const struct cdc_tick *t)
@@ -91,11 +122,14 @@ static size_t logged_bytes(const struct group_slot *s)
 
 void cdc_group_encode(struct buf *out)
 {
-    const struct cdc_term marks[MARKS] = {{MARK_QUIET_FROM, cdc_group.marks.quiet_from},
-                                          {MARK_QUIET_TO, cdc_group.marks.quiet_to},
-                                          {MARK_ARRIVAL, cdc_group.marks.arrival}};
-    uint32_t added = cdc_group.terms_count + MARKS <= CDC_TERMS_MAX ? MARKS : 0,
-             count = cdc_group.terms_count + added;
+    struct cdc_term marks[MARKS] = {{MARK_ARRIVAL, cdc_group.arrival}};
+    uint32_t added = 1;
+    for (uint32_t i = 0; i < cdc_group.quiet_count; i++) {
+        marks[added++] = (struct cdc_term){MARK_QUIET_FROM, cdc_group.quiet[i].from};
+        marks[added++] = (struct cdc_term){MARK_QUIET_TO, cdc_group.quiet[i].to};
+    }
+    if (cdc_group.terms_count + added > CDC_TERMS_MAX) added = 0;
+    uint32_t count = cdc_group.terms_count + added;
     buf_add(out, &count, sizeof count);
     buf_add(out, marks, added * sizeof *marks);
     buf_add(out, cdc_group.terms, cdc_group.terms_count * sizeof *cdc_group.terms);
@@ -112,21 +146,19 @@ static bool take(struct bytes *rest, void *out, size_t bytes)
     return true;
 }
 
+/* 0.1.0 drops old terms from the front, so a stretch may lack its start. */
 static void take_marks(uint32_t terms)
 {
-    struct cdc_marks *m = &cdc_group.marks;
-    *m = (struct cdc_marks){.arrival = 0};
+    uint64_t from = 0;
+    cdc_group.arrival = cdc_group.quiet_count = 0;
     for (const struct cdc_term *t = cdc_group.terms; t < cdc_group.terms + terms; t++) {
-        uint64_t *mark = t->term == MARK_QUIET_FROM ? &m->quiet_from
-                         : t->term == MARK_QUIET_TO ? &m->quiet_to
-                         : t->term == MARK_ARRIVAL  ? &m->arrival
-                                                    : NULL;
-        if (mark != NULL)
-            *mark = t->last;
-        else
+        if (t->term == MARK_QUIET_TO && from != 0 && cdc_group.quiet_count < CDC_QUIET_MAX)
+            cdc_group.quiet[cdc_group.quiet_count++] = (struct cdc_quiet){from, t->last};
+        from = t->term == MARK_QUIET_FROM ? t->last : 0;
+        if (t->term == MARK_ARRIVAL) cdc_group.arrival = t->last;
+        if (t->term == 0 || t->term % 2 == 1 || t->term > MARK_ARRIVAL)
             cdc_group.terms[cdc_group.terms_count++] = *t;
     }
-    if (m->quiet_from == 0) m->quiet_to = 0; /* 0.1.0 drops old terms from the front. */
 }
 
 static bool decode(struct bytes rest)

@@ -21,6 +21,7 @@ enum { /* kinds of WAL records beside CDC_IMAGE; docs/internals/formats/cdc.md *
 };
 #define CDC_GROUP_SLOTS_MAX 256u
 #define CDC_TERMS_MAX 1024u
+#define CDC_QUIET_MAX 16u
 
 /* These structs are the bytes of the log, too. */
 struct cdc_tick {
@@ -48,11 +49,12 @@ struct group_slot {
 extern struct cdc_group {
     pthread_mutex_t lock; /* of all but the counts at the end */
     struct cdc_tick last;
-    struct cdc_marks {
-        uint64_t quiet_from,
-            quiet_to; /* No change lies between these two ticks, so a cursor there needs no WAL to go on. */
-        uint64_t arrival; /* The last tick at which hash slots arrived. */
-    } marks;
+    /* No change lies between the two ticks of a quiet stretch, so a cursor in it needs no WAL to go on. */
+    struct cdc_quiet {
+        uint64_t from, to;
+    } quiet[CDC_QUIET_MAX];
+    uint32_t quiet_count;
+    uint64_t arrival; /* The last tick at which hash slots arrived. */
     uint32_t terms_count, slots_count;
     struct cdc_term terms[CDC_TERMS_MAX]; /* that have ended */
     struct group_slot slots[CDC_GROUP_SLOTS_MAX];
@@ -70,6 +72,7 @@ void cdc_group_drop(struct group_slot *s);
 uint64_t cdc_group_oldest(void); /* the earliest tick that a slot needs; UINT64_MAX: none does */
 uint64_t
 cdc_group_skip_quiet(uint64_t tick); /* the latest tick that is known to name the same state */
+void cdc_group_note_quiet(void);     /* Nothing has changed since the tick before the last. */
 bool cdc_group_has_survived(const struct cdc_tick *t);
 void cdc_group_end_term(void); /* that of the last tick */
 void cdc_group_encode(struct buf *out);

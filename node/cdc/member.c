@@ -94,7 +94,7 @@ static const char *advance(struct cdc_job *job, struct group_slot *s)
         return NULL; /* The acknowledgement is late or repeated. */
     /* Save only if real progress was acknowledged. Saving writes a tick, whose acknowledgement
      * would otherwise cause another save, forever. */
-    if (s->snapshot_node != 0 || ticker_lag_ms(s->acked) > 0 || s->acked < cdc_group.marks.arrival)
+    if (s->snapshot_node != 0 || ticker_lag_ms(s->acked) > 0 || s->acked < cdc_group.arrival)
         (void)ticker_note_change(false);
     s->acked = to->tick;
     s->snapshot_node = 0;

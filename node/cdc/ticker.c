@@ -131,7 +131,7 @@ uint32_t cdc_vitals_flags(const struct topo_id *me)
         if (s->snapshot_node == stream_number(me)) flags |= VITALS_HOLDS_SNAPSHOT;
         if (s->acked == 0) continue;
         if (ticker_lag_ms(s->acked) > 0) flags |= VITALS_UNREAD;
-        if (s->of_cluster && s->acked < cdc_group.marks.arrival) flags |= VITALS_UNREAD_ARRIVAL;
+        if (s->of_cluster && s->acked < cdc_group.arrival) flags |= VITALS_UNREAD_ARRIVAL;
         if (cdc_group_skip_quiet(s->acked) <= ticker.copied_tick || !ticker.active ||
             !ticker_knows_slots())
             flags |= VITALS_LACKS_UNREAD;
@@ -189,10 +189,8 @@ static bool is_quiet(void)
 /* The marks are logged with the state, so a quiet tick always logs that. */
 static void move_marks(bool quiet)
 {
-    struct cdc_marks *m = &cdc_group.marks;
-    if (quiet && m->quiet_to != cdc_group.last.previous) m->quiet_from = cdc_group.last.previous;
-    if (quiet) m->quiet_to = cdc_group.last.time;
-    if (cdc_group.last.after_time != 0) m->arrival = cdc_group.last.time;
+    if (quiet) cdc_group_note_quiet();
+    if (cdc_group.last.after_time != 0) cdc_group.arrival = cdc_group.last.time;
     ticker.changed |= quiet || cdc_group.last.after_time != 0;
 }
 

@@ -369,6 +369,8 @@ def test_a_consumer_that_has_read_everything_outlasts_all_members():
             soon(lambda old=old: not old.error("CLUSTER", "REPLICATE", cluster.nodes[1].id))
             old = serving([new])
         old.call("RPUSH", "list", 2)
+        for name in ("one", "another"):  # The second makes a tick without writes.
+            old.call("CDC.SLOT", "CREATE", name, "$")
         consumer.is_equal_to(cluster)
 
 
