@@ -151,7 +151,7 @@ static size_t behind_operand(struct translation *t)
         else
             break;
     }
-    return t->is_unbalanced ? 0 : end;
+    return t->is_unbalanced || peek(t, behind_space(t, end)) == '^' ? 0 : end;
 }
 
 static void length(struct translation *t)
