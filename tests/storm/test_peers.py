@@ -25,6 +25,7 @@ MOON = {"shards": 2, "args": ["--enable-debug-command", "yes"]}
 LEFT_OUT = {
     "bf.loadchunk": "a chunk of another filter ends Redis", "cf.loadchunk": "a chunk of another filter ends Redis",
     "zremrangebylex": "it is undefined for members with several scores",
+    "ts.del": "Moon corrects other buckets of a rule than Redis does, if they are older than the rule or time-weighted",
 }
 
 
@@ -41,7 +42,7 @@ def commands(draw):
             command[3:3] = ["TIMESTAMP", draw.word("timeseries timestamp")]
         if "ENTRIESREAD" in command:  # Valkey would let a group have read more entries than were ever added.
             command[command.index("ENTRIESREAD") + 1] = 0
-        if "BYLEX" in command:
+        if "BYLEX" in command or (command[0] == "SORT" and "BY" in command):  # Members of equal weight have no order.
             continue
         may_block = command[0].startswith(("BL", "BR", "BZ", "XREAD"))  # Valkey can leave the rest of a pipeline unread after a timeout.
         yield from [("MULTI",), command, ("EXEC",)] if may_block else [command]
@@ -141,10 +142,18 @@ class Ways:
         return wanted, twins, ways
 
 
+def without_nobody(value):
+    """A peer gets released entries as those of a consumer without a name (docs/operating/psync.md)."""
+    if value["type"] != "stream":
+        return value
+    groups = {name: {**group, "consumers": list(filter(None, group["consumers"]))} for name, group in value["value"]["groups"].items()}
+    return {**value, "value": {**value["value"], "groups": groups}}
+
+
 def faults(wanted, twins, ways):
     spoiled = {key for key in {*wanted, *twins} if wanted.get(key) != twins.get(key)}
     for way, found in ways.items():
-        yield from differences(*({key: value for key, value in each.items() if key not in spoiled} for each in (wanted, found)), way)
+        yield from differences(*({key: without_nobody(value) for key, value in each.items() if key not in spoiled} for each in (wanted, found)), way)
 
 
 @pytest.mark.full
