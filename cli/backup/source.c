@@ -166,8 +166,7 @@ static void take_clock(const struct sources *list, struct source *s, const struc
     for (part->clock.len = 0; lines.len > 0;) {
         struct bytes line = fields_cut(&lines, '\n'), stamp = fields_cut(&line, ' ');
         if (num_parse_i64(line, &ahead_us))
-            buf_addf(&part->clock, "%.*s %lld\n", BYTES_ARG(stamp),
-                     (long long)(ahead_us + skew_us));
+            buf_addf(&part->clock, "%.*s %lld\n", BYTES_ARG(stamp), (long long)ahead_us + skew_us);
     }
 }
 

@@ -68,7 +68,7 @@ bool temporal_is_ambiguous(const struct shard *s, int64_t at_ms, struct buf *why
              "ERR AS_OF %lld is ambiguous, because the server's clock was set: ask for a time "
              "before %lld or from %lld on, or for one that TEMPORAL.SNAPSHOT_AT returns now",
              (long long)at_ms, (long long)(from_us / 1000),
-             (long long)(until_us / 1000 + is_pending));
+             (long long)until_us / 1000 + is_pending);
     return true;
 }
 

@@ -114,7 +114,9 @@ void secret__go_on(void)
     static struct bus_keys told;
     struct bus_keys keys;
     secret__keys(catalog__wanted, true, &keys);
-    if (memcmp(&keys, &told, sizeof keys) == 0) return;
+    if (keys.count == told.count && keys.vault == told.vault &&
+        memcmp(keys.at, told.at, keys.count * sizeof keys.at[0]) == 0)
+        return;
     told = keys;
     log__set_keys(&keys);
     bool is_open = false;

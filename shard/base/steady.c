@@ -242,8 +242,8 @@ struct steady_report steady_describe(int64_t since_us, struct buf *out)
         }
         has_setting |= is_near(e->wall_us, now->wall_us);
         if (e == now || next->began_us + next->stamp_us > since_us)
-            buf_addf(out, "%lld %lld\n", (long long)(e->began_us + e->stamp_us),
-                     (long long)(e->stamp_us - now->wall_us));
+            buf_addf(out, "%lld %lld\n", (long long)e->began_us + e->stamp_us,
+                     (long long)e->stamp_us - now->wall_us);
     }
     unlock();
     return report;
