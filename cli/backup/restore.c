@@ -416,10 +416,12 @@ static enum cli_exit load_keys(struct restore *r)
         size_t count = batch_size(r, first);
         enum cli_exit code = load_batch(r, first, count);
         if (code != CLI_OK) return code;
-        if (sink_is_ok(r->load.sink))
+        if (sink_is_ok(r->load.sink)) {
             first += count;
-        else if (!goes_on(r))
+            if (first < COUNT_IN(struct staged, &r->parts)) r->target.failures = 0;
+        } else if (!goes_on(r)) {
             return peer_check(&r->load.sink->entry);
+        }
     }
     return CLI_OK;
 }

@@ -6,6 +6,7 @@
 
 #define RENEW_S 20.0
 #define PATIENCE_S 120.0
+#define FAILURES_MIN 5u /* One attempt may take longer than that. */
 #define REOPENED_MAX 200u
 #define MARK_MASK ((UINT64_C(1) << 48) - 2)
 
@@ -78,6 +79,8 @@ bool restore_target_reopen(struct restore_target *t)
     if (sink_is_ok(t->sink) || !t->sink->may_pass || cli_interrupted ||
         t->reopened++ == REOPENED_MAX)
         return false;
+    if (t->failures++ == 0) t->failing_s = cli_now_s();
+    if (t->failures > FAILURES_MIN && cli_now_s() > t->failing_s + PATIENCE_S) return false;
     cli_progress_end();
     fprintf(stderr, "%s; going on as soon as the target is ready\n", t->sink->entry.why);
     for (double end_s = cli_now_s() + PATIENCE_S; cli_now_s() < end_s && !cli_interrupted;) {

@@ -13,8 +13,9 @@ struct restore_target {
     const struct peer *given;
     struct buf seeds;
     uint64_t mark;
-    double marked_s; /* 0: there is no mark yet */
-    uint32_t reopened;
+    double marked_s;             /* 0: there is no mark yet */
+    uint32_t reopened, failures; /* The caller resets the latter after progress. */
+    double failing_s;            /* when the first of those was */
 };
 /* `mark` tells this restore from others. Returns true if the target has it already; its bits are then taken over. */
 bool restore_target_open(struct restore_target *t, const struct peer *given, uint64_t mark);

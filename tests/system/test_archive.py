@@ -37,7 +37,7 @@ def shifted(moment, seconds):
 # ---- clocks
 
 
-@pytest.mark.parametrize("whose", ["node", "moonctl"])
+@pytest.mark.parametrize("whose", ["node", pytest.param("moonctl", marks=pytest.mark.full)])
 def test_one_wrong_clock_mislabels_nothing(whose, new_clock, tmp_path):
     clock, url, moments = new_clock(), tmp_path / "b", []
     with start_moon(shards=2, prefix=clock.prefix if whose == "node" else (), **OPTIONS) as node, start_moon() as target:
@@ -57,6 +57,7 @@ def test_one_wrong_clock_mislabels_nothing(whose, new_clock, tmp_path):
         assert value_at(url, target) == b"later" and len(listed(url)) == 1 and age(node, "backup_archive_age_seconds") < 600
 
 
+@pytest.mark.full
 def test_a_time_that_all_clocks_showed_twice_is_refused_with_the_choices(new_clock, tmp_path):
     clock, url = new_clock(), tmp_path / "b"
     with start_moon(prefix=clock.prefix, **OPTIONS) as node, start_moon() as target:
@@ -156,6 +157,7 @@ def test_the_last_moments_of_a_lost_primary_come_from_its_successor(tmp_path):
         assert call(target, "MGET", *"abcd") == [b"1"] * 4
 
 
+@pytest.mark.full
 def test_a_former_primary_that_comes_back_closes_the_gap(tmp_path):
     """Its successor has restarted after the moment, and so knows nothing of that time."""
     with start_cluster(1, 1, **OPTIONS) as cluster, start_moon() as target:
@@ -198,6 +200,7 @@ def test_a_gap_is_told_at_once_and_refused(tmp_path):
         assert code == 5 and "no backup reaches" in err and call(node, "GET", "k") == b"2"
 
 
+@pytest.mark.full
 def test_an_idle_archive_writes_next_to_nothing(tmp_path):
     def rounds():
         return int((cluster.nodes[0].text("INFO", "commandstats") + "backup.note:calls=0,").split("backup.note:calls=")[1].split(",")[0])
@@ -308,6 +311,7 @@ def test_a_backup_that_fails_its_trial_is_marked_and_replaced(tmp_path):
         assert value_at(tmp_path / "b", target) == b"precious"
 
 
+@pytest.mark.full
 def test_a_trial_notices_data_that_the_wal_lacks(tmp_path):
     """The scratch node of a restore has keys that bypass its keyspace. So it stands in for a node whose WAL and memory differ."""
     (tmp_path / "data").mkdir()
