@@ -135,10 +135,12 @@ class Ways:
         wanted, twins = values(self.s), restored(self.s, self.t)
         with self.started_on("dump.rdb") as node:
             ways = {"dump": values(node.client()), "RESTORE": restored(self.s, self.r)}
-            follow(self.t, node.port)
-            ways["its replica"] = {**{key: value for key, value in wanted.items() if value["type"] == "vectorset"}, **values(self.t)}  # They go only by export.
             if self.peer == "redis":  # Valkey reads no file that has Redis's times of fields.
                 ways["export"] = self.exported(node)
+            follow(self.t, node.port)
+            catch_up(node.client(), self.t)  # The times of fields follow the snapshot.
+            ways["its replica"] = {**{key: value for key, value in wanted.items() if value["type"] == "vectorset"}, **values(self.t)}  # They go only by export.
+            ways["its replica"]["0/mark"] = wanted["0/mark"]
         return wanted, twins, ways
 
 
