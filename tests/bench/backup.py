@@ -32,7 +32,7 @@ import time
 
 from durable import facts, load
 from growth import number
-from servers import Failed, Server, binaries
+from servers import Failed, Server, binaries, free_port
 
 P99, P99_LOW, P99_HIGH = "p99 during a backup, times", "  95 % interval, from", "  95 % interval, to"
 BOUNDS = {P99: 1.2, f"replica: {P99}": 1.2, "restore on the target, times a restart": 1.0}
@@ -145,11 +145,11 @@ def measure_latency(server, ctl, folder, options):
 
 def measure_replica(server, ctl, folder, options):
     settings = ["--admin-port", "0", "--shards", "1", "--auto-aof-rewrite-percentage", "0", "--cluster-enabled", "yes"]
-    primary = Server("primary", server.binary, os.path.join(folder, "primary"), {CPUS[0]}, settings).start()
-    replica = Server("replica", [*placed(gives_way=True), server.binary], os.path.join(folder, "replica"), OTHER_CPUS, settings).start()
+    primary = Server("primary", server.binary, os.path.join(folder, "primary"), {CPUS[0]}, [*settings, "--cluster-port", str(free_port())]).start()
+    replica = Server("replica", [*placed(gives_way=True), server.binary], os.path.join(folder, "replica"), OTHER_CPUS, [*settings, "--cluster-port", str(free_port())]).start()
     try:
         primary.must("CLUSTER", "ADDSLOTSRANGE", "0", "16383")
-        replica.must("CLUSTER", "MEET", "127.0.0.1", str(primary.port))
+        replica.must("CLUSTER", "MEET", "127.0.0.1", str(primary.port), primary.arguments[-1])
         while not replica.command("CLUSTER", "REPLICATE", primary.bulk("CLUSTER", "MYID").decode()).startswith(b"+"):
             time.sleep(0.1)
         moonctl(ctl, primary, "health", "--wait", "60s")
@@ -217,8 +217,9 @@ def main():
         finally:
             server.stop()
     missed = {name: ": MISSED" for name, bound in BOUNDS.items() if found.get(name, 0) > bound}
-    if found.get(P99_LOW, 0) <= BOUNDS[P99] < found.get(P99_HIGH, 0):
-        missed[P99] = ": UNDECIDED, measure for longer or on a quieter machine"
+    for of in ("", "replica: "):
+        if found.get(of + P99_LOW, 0) <= BOUNDS[P99] < found.get(of + P99_HIGH, 0):
+            missed[of + P99] = ": UNDECIDED, measure for longer or on a quieter machine"
     for name, value in found.items():
         print(f"{name:45} {value:9.3f}" + (f"   bound {BOUNDS[name]}{missed.get(name, '')}" if name in BOUNDS else ""))
     if options.json:
