@@ -1,5 +1,6 @@
 #include "shard/cmd/stream_args.h"
 
+#include "shard/exec/foreign.h"
 #include "shard/types/value.h"
 
 #define ERR_ID "ERR Invalid stream ID specified as stream command argument"
@@ -262,7 +263,7 @@ const char *stream_trim_close(const struct exec *x, struct stream_trim_args *t)
         return "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy";
     if (t->wanted && !t->given)
         return "ERR syntax error, XTRIM must be called with a trimming strategy";
-    if (!t->how.blocks && stream_ran_before(x))
+    if (!t->how.blocks && (stream_ran_before(x) || exec_is_foreign(x)))
         t->how.limit = 0; /* Redis rewrites ~ to the exact result, and leaves LIMIT standing */
     else if (t->limit_given && !t->how.blocks)
         return "ERR syntax error, LIMIT cannot be used without the special ~ option";
