@@ -44,6 +44,7 @@ const struct cmd_spec *const *command_rows(void)
 }
 
 // clang-format off
+uint64_t cluster_slot_keys(const struct shard *s, uint16_t slot) { return db_slot_count(s->ks, 0, slot); }
 uint64_t node_txid(struct worker *w) { return ++w->txids * SHARDS_MAX + w->index; }
 
 /* Errors and redirections say nothing about data, so they are dropped. */
@@ -53,7 +54,8 @@ enum admission dispatch_refuse(struct conn *c, const struct request *rq, const c
 }
 void conn_reply_end(struct conn *c, const struct reply *r, size_t start) { r->out->len = start; }
 struct cluster_client cluster_client_of(const struct conn *c) { return (struct cluster_client){0}; }
-struct cluster_proxy cluster_proxy;
+static bool forwards_nothing(struct conn *c, const struct request *rq) { return false; }
+struct cluster_proxy cluster_proxy = {.takes_request = forwards_nothing};
 void cluster_reply_route(const struct conn *c, enum route r, uint16_t slot, struct reply *reply) { route_reply(r, c->worker->map, slot, cluster_client_of(c), reply); }
 
 /* Statistics, INFO, ROLE and WAIT. */
